@@ -14,7 +14,7 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::tls_cluster::TlsCluster;
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{self, Message};
@@ -157,6 +157,26 @@ async fn watch_stays_open_after_request_body_ends() {
     }
     assert_eq!(responses[1], responses[0]);
     assert_eq!(responses[1][1].as_ref().unwrap()["result"]["events"][0]["kv"]["key"], "Zm9v");
+}
+
+/// etcd3gw parses each chunk by itself.
+#[tokio::test]
+async fn large_watch_response_is_one_http_chunk() {
+    for (cluster, gateway) in start_both().await.unwrap() {
+        let value = BASE64_STANDARD.encode(vec![1; 500_000]);
+        write(&gateway, "/v3/kv/put", &json!({"key": "Zm9v", "value": value}).to_string()).await;
+        let body = r#"{"create_request":{"key":"Zm9v","start_revision":2}}"#;
+        let request =
+            format!("POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let mut socket = TcpStream::connect(&cluster.endpoints()[0]).await.unwrap();
+        socket.write_all(request.as_bytes()).await.unwrap();
+        // Each chunk ends with a line break.
+        let (mut lines, mut line) = (BufReader::new(socket).lines(), String::new());
+        while !line.contains("events") {
+            line = tokio::time::timeout(Duration::from_secs(30), lines.next_line()).await.unwrap().unwrap().unwrap();
+        }
+        assert!(serde_json::from_str::<Value>(&line).unwrap()["result"]["events"][0]["kv"]["value"] == value);
+    }
 }
 
 async fn watcher_count(cluster: &Cluster) -> String {

@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt};
 use tokio::task::yield_now;
 
 /// Bytes that a thread writes in about 0.1 ms.
-const YIELD_BYTES: usize = 256 << 10;
+pub const YIELD_BYTES: usize = 256 << 10;
 
 /// Wraps a stream so that it yields to the runtime every `YIELD_BYTES`. `chunk_bytes` is the approximate size of an
 /// item.

@@ -14,7 +14,7 @@ use quorate_wal as wal;
 
 use super::observers::WalObserver;
 use super::sockets::Sockets;
-use crate::{open_files, own_address, recovery};
+use crate::{memory_limit, open_files, own_address, recovery};
 
 pub struct Host<'a> {
     pub config: &'a Config,
@@ -42,6 +42,7 @@ impl recovery::Host for Host<'_> {
             compaction_pause: self.config.compaction_sleep_interval,
             disk_full_gate: self.disk_full_gate.clone(),
             compaction_hashes: self.config.feature_gates.enabled(Gate::CompactHashCheck),
+            watch: store::watch::Options::for_memory_limit(memory_limit::bytes()),
             ..store::Options::default()
         }
     }

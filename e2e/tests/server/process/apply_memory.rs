@@ -2,11 +2,17 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp};
+use etcd_client::{
+    Client, Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, WatchOptions, WatchResponse,
+    WatchStream,
+};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::memory_limit::MemoryLimit;
 use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
+
+use crate::proxy::grpc_proxy::Proxy;
 
 const VALUE_BYTES: usize = 1 << 20;
 /// Each test reads or writes this many values, which alone would take [`MAX_PEAK_BYTES`].
@@ -108,4 +114,74 @@ async fn revision_larger_than_memory_is_applied_beside_watchers() {
     check_peak(&mut cluster, 1).await;
     while watch.message().await.unwrap().unwrap().events().is_empty() {}
     check_peak(&mut cluster, 0).await;
+}
+
+/// Opens a stream with one `prev_kv` watcher.
+async fn watch(client: &Client, prefix: &str, start_revision: i64) -> WatchStream {
+    let options = WatchOptions::new().with_prefix().with_prev_key().with_start_revision(start_revision);
+    let mut client = client.watch_client().max_decoding_message_size(usize::MAX);
+    let mut stream = client.watch(prefix, Some(options)).await.unwrap();
+    assert!(stream.message().await.unwrap().unwrap().created());
+    stream
+}
+
+/// Reads one response of each stream. Returns its number of events, and its compact revision.
+async fn read_all(streams: &mut [WatchStream]) -> Vec<(usize, i64)> {
+    let summary = |response: WatchResponse| (response.events().len(), response.compact_revision());
+    let reads = streams.iter_mut().map(async |stream| summary(stream.message().await.unwrap().unwrap()));
+    tokio::time::timeout(Duration::from_secs(120), futures::future::join_all(reads)).await.unwrap()
+}
+
+#[tokio::test]
+async fn streams_share_large_value() {
+    let (mut cluster, mut client) = start().await;
+    // On the same connection, the unread events would leave no window for the put's response.
+    let watchers = cluster.members()[0].client().await.unwrap();
+    let mut streams = futures::future::join_all((0..VALUES).map(|_| watch(&watchers, "data/", 0))).await;
+    client.put("data/1", vec![1; VALUE_BYTES], None).await.unwrap();
+    assert_eq!(read_all(&mut streams).await, [(1, 0); VALUES]);
+    client.put("done", "", None).await.unwrap();
+    check_peak(&mut cluster, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn member_survives_watched_deletion_that_exceeds_its_memory_limit() {
+    const DELETED_AT: i64 = 602;
+    let limit = MemoryLimit::new(512 << 20).unwrap();
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+    limit.apply(cluster.member(0));
+    cluster.launch_all().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    for key in 0..600 {
+        client.put(format!("data/{key:03}"), vec![1; VALUE_BYTES], None).await.unwrap();
+    }
+
+    // After the restart, the watchers resume.
+    for _ in 0..2 {
+        let mut client = cluster.client().await.unwrap();
+        let prefixes = ["data/0", "data/1", "data/2", "data/3", "data/4", "data/5", "data/"];
+        let mut streams = Vec::new();
+        for prefix in prefixes {
+            streams.push(watch(&cluster.client().await.unwrap(), prefix, DELETED_AT).await);
+        }
+        client.delete("data/", Some(DeleteOptions::new().with_prefix())).await.unwrap();
+        let mut responses = read_all(&mut streams).await;
+        assert_eq!(responses.pop(), Some((0, DELETED_AT + 1)));
+        assert_eq!(responses, [(100, 0); 6]);
+        cluster.kill_all().unwrap();
+        cluster.launch_all().await.unwrap();
+    }
+
+    // With fragments, the size doesn't matter, also behind a proxy.
+    let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
+    let options =
+        WatchOptions::new().with_range("data/2").with_prev_key().with_fragment().with_start_revision(DELETED_AT);
+    let mut client = Client::connect([proxy.address()], None).await.unwrap();
+    let (mut stream, mut events) = (client.watch("data/0", Some(options)).await.unwrap(), 0);
+    while events < 200 {
+        let response = stream.message().await.unwrap().unwrap();
+        assert!(!response.canceled());
+        events += response.events().len();
+    }
 }

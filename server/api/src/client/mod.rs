@@ -24,7 +24,7 @@ mod watch_setup;
 pub use cluster::members::list as members;
 pub use cluster::v2_members::routes as v2_members;
 pub use hook::Hook;
-pub use kv::large::{InProcess, LargeMessage};
+pub use kv::large::{GRPC_HEADER_BYTES, InProcess, LargeMessage};
 pub use kv::read_timer::ReadTimer;
 pub use member::{Limits, Member};
 pub use scrape::scrape;

@@ -184,7 +184,7 @@ impl Services {
             None => future,
         };
         Box::pin(async move {
-            let response = decode_error::map_response(future.await?);
+            let response = watch::stream_body(decode_error::map_response(future.await?));
             Ok(tracker.on_response(if in_process { response } else { large::stream_body(response) }))
         })
     }

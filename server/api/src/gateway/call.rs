@@ -10,11 +10,11 @@ use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_machine::background;
 use tokio::time::Instant;
 use tonic::body::Body;
-use tonic::client::Grpc;
+use tonic::codec::EncodeBody;
 use tonic::metadata::MetadataMap;
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 
-use super::codec::{Codec, Encoded};
+use super::codec::{Encoder, Messages, check_status};
 use super::json;
 use super::json_body::{self, JsonBody};
 use super::objects::ObjectReader;
@@ -76,9 +76,9 @@ impl Call {
         }
         let (metadata, mut responses, mut extensions) = responses?.into_parts();
         let missing = || Status::internal("the RPC returned no response");
-        let message = deadline.enforce(responses.message()).await?.ok_or_else(missing)?;
+        let message = deadline.enforce(responses.next()).await?.ok_or_else(missing)?;
         // An error in the trailers fails the call, even after a response message.
-        deadline.enforce(responses.trailers()).await?;
+        deadline.enforce(responses.next()).await?;
         let message = message.with_large(extensions.remove());
         Ok(CallResponse { metadata, body: ResponseBody::Message(JsonBody::serialize(message).await?) })
     }
@@ -95,7 +95,7 @@ impl Call {
 
     /// Starts a client-streaming RPC. Requests are read from the body on demand, until the first object that can't be
     /// decoded.
-    async fn open(self, services: Services) -> Result<Response<Streaming<Encoded>>, Status> {
+    async fn open(self, services: Services) -> Result<Response<Messages>, Status> {
         let Self { route, metadata, remote, objects, .. } = self;
         let input = route.input();
         let requests = stream::unfold((objects, input), |(mut objects, input)| async move {
@@ -132,20 +132,21 @@ async fn send(
     metadata: MetadataMap,
     remote: Remote,
     requests: impl Stream<Item = DynamicMessage> + Send + 'static,
-) -> Result<Response<Streaming<Encoded>>, Status> {
-    let service = tower::service_fn(move |mut request: Request<Body>| {
-        request.extensions_mut().insert(InProcess);
-        request.extensions_mut().insert(remote.clone());
-        services.call(request)
-    });
-    let mut grpc = Grpc::new(service).max_decoding_message_size(usize::MAX);
-    let mut request = tonic::Request::new(requests);
-    *request.metadata_mut() = metadata;
-    grpc.streaming(request, route.grpc_path.clone(), Codec(route.output())).await
+) -> Result<Response<Messages>, Status> {
+    let mut request = Request::new(Body::new(EncodeBody::new_client(Encoder, requests.map(Ok), None, None)));
+    *request.uri_mut() = route.grpc_path.clone().into();
+    *request.headers_mut() = metadata.into_headers();
+    request.extensions_mut().insert(InProcess);
+    request.extensions_mut().insert(remote);
+    let Ok(response) = services.call(request).await;
+    let (head, body) = response.into_parts();
+    check_status(&head.headers)?;
+    let messages = Messages::new(route.output(), body);
+    Ok(Response::from_parts(MetadataMap::from_headers(head.headers), messages, head.extensions))
 }
 
 /// Returns the responses as a stream of lines. An error becomes the last line, even if the call fails immediately.
-fn lines(responses: Result<Response<Streaming<Encoded>>, Status>, deadline: Deadline) -> CallResponse {
+fn lines(responses: Result<Response<Messages>, Status>, deadline: Deadline) -> CallResponse {
     let (metadata, responses) = match responses {
         Ok(responses) => {
             let (metadata, responses, _) = responses.into_parts();
@@ -158,7 +159,7 @@ fn lines(responses: Result<Response<Streaming<Encoded>>, Status>, deadline: Dead
     };
     let lines = stream::unfold(Some(responses), move |responses| async move {
         let mut responses = responses?;
-        match deadline.enforce(responses.message()).await {
+        match deadline.enforce(responses.next()).await {
             Ok(Some(message)) => Some((json_body::line(message).await, Some(responses))),
             Ok(None) => None,
             Err(status) => Some((Line::error(&status), None)),

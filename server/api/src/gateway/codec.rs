@@ -1,12 +1,15 @@
 //! gRPC codec for messages whose type is known only at run time.
 
 use bytes::{Buf, Bytes};
+use http::HeaderMap;
+use http_body_util::BodyExt;
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
-use tonic::Status;
-use tonic::codec::{DecodeBuf, EncodeBuf};
+use tonic::body::Body;
+use tonic::codec::EncodeBuf;
+use tonic::{Code, Status};
 
-use crate::client::LargeMessage;
+use crate::client::{GRPC_HEADER_BYTES, LargeMessage};
 
 /// Response message that hasn't been decoded yet.
 #[derive(Clone)]
@@ -22,7 +25,6 @@ enum Message {
 }
 
 impl Encoded {
-    #[cfg(test)]
     pub fn new(descriptor: MessageDescriptor, message: Bytes) -> Self {
         Self { descriptor, message: Message::Buffered(message) }
     }
@@ -50,27 +52,7 @@ impl Encoded {
     }
 }
 
-/// Client-side codec for a method that returns messages of this type.
-pub struct Codec(pub MessageDescriptor);
-
 pub struct Encoder;
-
-pub struct Decoder(MessageDescriptor);
-
-impl tonic::codec::Codec for Codec {
-    type Encode = DynamicMessage;
-    type Decode = Encoded;
-    type Encoder = Encoder;
-    type Decoder = Decoder;
-
-    fn encoder(&mut self) -> Encoder {
-        Encoder
-    }
-
-    fn decoder(&mut self) -> Decoder {
-        Decoder(self.0.clone())
-    }
-}
 
 impl tonic::codec::Encoder for Encoder {
     type Item = DynamicMessage;
@@ -81,12 +63,49 @@ impl tonic::codec::Encoder for Encoder {
     }
 }
 
-impl tonic::codec::Decoder for Decoder {
-    type Item = Encoded;
-    type Error = Status;
+/// Reads the messages of an in-process call. tonic's reader would keep a buffer for the largest one until the stream
+/// ends.
+pub struct Messages {
+    descriptor: MessageDescriptor,
+    body: Body,
+    /// The rest of the last frame.
+    unread: Bytes,
+}
 
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Encoded>, Status> {
-        let message = Message::Buffered(from.copy_to_bytes(from.remaining()));
-        Ok(Some(Encoded { descriptor: self.0.clone(), message }))
+impl Messages {
+    pub fn new(descriptor: MessageDescriptor, body: Body) -> Self {
+        Self { descriptor, body, unread: Bytes::new() }
     }
+
+    /// Returns the next message, or the error in the trailers. Not cancel-safe.
+    pub async fn next(&mut self) -> Result<Option<Encoded>, Status> {
+        let Some(header) = self.read(GRPC_HEADER_BYTES).await? else { return Ok(None) };
+        // The first byte is 0, because the services don't compress.
+        let message = self.read((&header[1..]).get_u32() as usize).await?;
+        let message = message.ok_or_else(|| Status::internal("the RPC returned a truncated response"))?;
+        Ok(Some(Encoded::new(self.descriptor.clone(), message)))
+    }
+
+    async fn read(&mut self, bytes: usize) -> Result<Option<Bytes>, Status> {
+        if bytes <= self.unread.len() {
+            return Ok(Some(self.unread.split_to(bytes)));
+        }
+        let mut read = Vec::with_capacity(bytes);
+        loop {
+            read.extend_from_slice(&self.unread.split_to(self.unread.len().min(bytes - read.len())));
+            if read.len() == bytes {
+                return Ok(Some(read.into()));
+            }
+            let Some(frame) = self.body.frame().await.transpose()? else { return Ok(None) };
+            match frame.into_data() {
+                Ok(data) => self.unread = data,
+                Err(last) => return last.trailers_ref().map_or(Ok(()), check_status).map(|()| None),
+            }
+        }
+    }
+}
+
+/// Returns the error in a response's headers or trailers.
+pub fn check_status(headers: &HeaderMap) -> Result<(), Status> {
+    Status::from_header_map(headers).filter(|status| status.code() != Code::Ok).map_or(Ok(()), Err)
 }

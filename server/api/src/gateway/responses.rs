@@ -1,12 +1,13 @@
 //! JSON responses, and HTTP status codes for gRPC codes.
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 use prost_reflect::DynamicMessage;
 use serde::Serialize;
 use tonic::{Code, Status};
 
 use super::json::AsJson;
+use super::json_body::MAX_INLINE_BYTES;
 
 /// Line of a streaming response: a message, or the error that ends the stream.
 pub struct Line {
@@ -43,6 +44,16 @@ impl Line {
 
     pub fn error(status: &Status) -> Self {
         Self::with_newline(to_json(&Envelope::Error(ErrorBody::new(status))), status.code())
+    }
+
+    /// Returns the body frames for this line. The JSON stays in one, because etcd3gw parses each HTTP chunk by itself.
+    ///
+    /// An HTTP/2 connection takes a frame of any size, but the next one only when the client has room for both. So a
+    /// separate newline keeps a watch response's reservation while the client doesn't read.
+    pub fn into_frames(mut self, version: Version) -> impl Iterator<Item = Bytes> {
+        let is_split = version == Version::HTTP_2 && self.text.len() > MAX_INLINE_BYTES;
+        let newline = is_split.then(|| self.text.split_off(self.text.len() - 1));
+        [self.text].into_iter().chain(newline)
     }
 
     fn with_newline(mut text: Vec<u8>, code: Code) -> Self {

@@ -123,12 +123,12 @@ async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let chunks = body.into_data_stream().map(|chunk| chunk.map_err(tower::BoxError::from));
     match gateway.call(&parts.method, &parts, &parts.headers, Box::pin(chunks)).await {
-        Ok(response) => respond(response).await,
+        Ok(response) => respond(response, parts.version).await,
         Err(status) => responses::error_response(&status),
     }
 }
 
-async fn respond(response: CallResponse) -> Response {
+async fn respond(response: CallResponse, version: http::Version) -> Response {
     let headers = headers::from_metadata(&response.metadata);
     let mut lines = match response.body {
         ResponseBody::Message(JsonBody::Buffered(message)) => {
@@ -143,6 +143,8 @@ async fn respond(response: CallResponse) -> Response {
     let Some(first) = lines.next().await else { return Response::new(Body::empty()) };
     let code = responses::http_code(first.code);
     let lines = futures::stream::once(std::future::ready(first)).chain(lines);
-    let body = lines.map(|line: Line| Ok::<_, std::convert::Infallible>(line.text));
+    let body = lines
+        .flat_map(move |line: Line| futures::stream::iter(line.into_frames(version)))
+        .map(Ok::<_, std::convert::Infallible>);
     responses::json_response(code, headers, Body::from_stream(body))
 }

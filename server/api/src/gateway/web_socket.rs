@@ -19,7 +19,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
 use tokio_util::sync::CancellationToken;
@@ -38,6 +39,7 @@ const BEARER: &str = "Bearer";
 const VERSION: &str = "13";
 /// Capacity of the inbound message queue. When it is full, the server stops reading (backpressure).
 const INBOUND_CAPACITY: usize = 1;
+const MAX_FRAME_BYTES: usize = 256 << 10;
 /// Timeout for sending the close frame during shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -134,7 +136,7 @@ async fn serve(gateway: Gateway, upgrade: OnUpgrade, request: &Parts) -> Result<
         // The upgrade request is a GET, but calls are always a POST.
         match gateway.call(&Method::POST, request, &headers, body).await {
             Ok(response) => send(&mut outgoing, response.body).await,
-            Err(status) => outgoing.send(text(responses::error_body(&status))).await,
+            Err(status) => send_text(&mut outgoing, responses::error_body(&status)).await,
         }
     };
     let close_code = tokio::select! {
@@ -195,23 +197,26 @@ async fn send(outgoing: &mut SplitSink<Socket, Message>, body: ResponseBody) -> 
     match body {
         ResponseBody::Message(message) => {
             let message = message.into_bytes().await.unwrap_or_else(|status| responses::error_body(&status));
-            outgoing.send(text(message)).await
+            send_text(outgoing, message).await
         }
         ResponseBody::Lines(mut lines) => {
             while let Some(line) = lines.next().await {
-                outgoing.send(text(line.text.slice(..line.text.len() - 1))).await?;
+                send_text(outgoing, line.text.slice(..line.text.len() - 1)).await?;
             }
             Ok(())
         }
     }
 }
 
-/// Returns a text message. Bytes that aren't UTF-8 become a binary message.
-fn text(json: Bytes) -> Message {
-    match Utf8Bytes::try_from(json.clone()) {
-        Ok(text) => Message::Text(text),
-        Err(_) => Message::Binary(json),
+/// Sends one message in frames of limited size. The socket copies each frame into a buffer that never shrinks.
+async fn send_text<S: Sink<Message> + Unpin>(outgoing: &mut S, mut json: Bytes) -> Result<(), S::Error> {
+    let mut kind = Data::Text;
+    while !json.is_empty() {
+        let data = json.split_to(json.len().min(MAX_FRAME_BYTES));
+        outgoing.send(Message::Frame(Frame::message(data, OpCode::Data(kind), json.is_empty()))).await?;
+        kind = Data::Continue;
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -251,5 +256,16 @@ mod tests {
         ] {
             assert_eq!(token(&headers(&input)), expected, "{input:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn large_message_is_sent_in_limited_frames() {
+        let (server, client) = tokio::io::duplex(4 * MAX_FRAME_BYTES);
+        let config = WebSocketConfig::default().max_frame_size(Some(MAX_FRAME_BYTES));
+        let mut server = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
+        let mut client = WebSocketStream::from_raw_socket(client, Role::Client, Some(config)).await;
+        let text = "€".repeat(MAX_FRAME_BYTES);
+        send_text(&mut server, text.clone().into()).await.unwrap();
+        assert!(client.next().await.unwrap().unwrap() == Message::text(text));
     }
 }

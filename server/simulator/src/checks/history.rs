@@ -224,7 +224,7 @@ mod tests {
         };
         Frame {
             revision,
-            filtered_at: None,
+            gap: None,
             events: Box::new([Event { kind, key: bytes("k"), kv, create: false, prev: None }]),
         }
     }
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn compacted_revision_must_be_subset_of_recorded_changes() {
         let history = history();
-        let (nothing, written) = (Frame { revision: 2, filtered_at: None, events: Box::new([]) }, pair("a", 2));
+        let (nothing, written) = (Frame { revision: 2, gap: None, events: Box::new([]) }, pair("a", 2));
         assert!(
             history.check_compacted(&nothing).is_ok() && history.check_compacted(&frame(2, Some(&written))).is_ok()
         );

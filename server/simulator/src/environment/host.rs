@@ -74,6 +74,9 @@ impl recovery::Host for Host {
             history_readers: 2,
             chunk_bytes: 1 << 10,
             batch_bytes: 1 << (kernel::random() % 12),
+            large_bytes: 256 << (kernel::random() % 12),
+            watched_bytes: 256 << (kernel::random() % 4),
+            ..watch::Options::default()
         };
         let compaction_hashes = self.config.feature_gates.enabled(Gate::CompactHashCheck);
         // Some processes store every revision with two changes in parts.

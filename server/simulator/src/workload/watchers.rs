@@ -245,7 +245,7 @@ mod tests {
         for revision in 2..=5 {
             let (key, kv) = (Bytes::from_static(b"a"), Bytes::new());
             let events = Box::new([StoreEvent { kind: Kind::Delete, key, kv, create: false, prev: None }]);
-            history.record(&Frame { revision, filtered_at: None, events }).unwrap();
+            history.record(&Frame { revision, gap: None, events }).unwrap();
         }
         history
     }

@@ -18,7 +18,7 @@ use crate::partial;
 use crate::policy::quotas::Exceeded;
 use crate::size::row_bytes;
 use crate::state::{State, meta};
-use crate::watch::{Event, Frame, Hub, Kind, Subscription};
+use crate::watch::{Event, Frame, Hub, Kind, WatchedEvents};
 
 /// Write transaction for one batch of Raft entries: the locked state and the pending writes. Reads see the pending
 /// writes.
@@ -39,8 +39,6 @@ pub(super) struct Execution<'a> {
     pub(super) checksums: Vec<(u64, u64)>,
     /// The quotas that have refused requests of this batch, for the log.
     pub(super) exceeded: Vec<Exceeded>,
-    /// Whether the last entry has stored rows [in parts](partial). Its revision then ends the batch.
-    pub(super) is_partly_stored: bool,
     /// The first revision that this batch can write.
     first_revision: i64,
     revision_buffer_bytes: usize,
@@ -56,9 +54,8 @@ struct Changes {
     /// The events whose rows aren't stored yet, and their memory.
     events: Vec<Event>,
     bytes: usize,
-    /// The events of the stored rows that any watcher matches.
-    watched: Vec<Event>,
-    filtered_at: Option<Subscription>,
+    /// Present once rows were stored [in parts](partial).
+    watched: Option<WatchedEvents>,
 }
 
 impl<'a> Execution<'a> {
@@ -75,7 +72,6 @@ impl<'a> Execution<'a> {
             counts: OpCounts::default(),
             checksums: Vec::new(),
             exceeded: Vec::new(),
-            is_partly_stored: false,
             revision_buffer_bytes,
             hub,
             changes: Changes::default(),
@@ -90,21 +86,27 @@ impl<'a> Execution<'a> {
 
     /// Finishes the current entry. If it has changed keys, its changes become one revision.
     pub(super) fn finish_entry(&mut self) {
-        let Changes { count, checksum, mut events, bytes: _, mut watched, filtered_at } = mem::take(&mut self.changes);
+        let Changes { count, checksum, mut events, bytes: _, watched } = mem::take(&mut self.changes);
         self.checksums.push((self.index, checksum));
         if count == 0 {
             return;
         }
         self.state.revision += 1;
-        if self.is_partly_stored {
-            partial::unmark(&mut self.batch);
-            self.hub.retain_watched(&mut events);
-            watched.append(&mut events);
-            events = watched;
-        }
-        let frame = Frame { revision: self.state.revision, filtered_at, events: events.into_boxed_slice() };
+        let frame = match watched {
+            None => Frame { revision: self.state.revision, gap: None, events: events.into_boxed_slice() },
+            Some(mut watched) => {
+                partial::unmark(&mut self.batch);
+                watched.append(self.hub, &mut events);
+                watched.into_frame(self.state.revision)
+            }
+        };
         self.bytes += frame.cost();
         self.frames.push(Arc::new(frame));
+    }
+
+    /// Returns whether the last revision was stored in parts. It must then end the batch, which removes the marker.
+    pub(super) fn is_partly_stored(&self) -> bool {
+        self.frames.last().is_some_and(|frame| frame.gap.is_some())
     }
 
     fn next_revision(&self) -> Revision {
@@ -168,10 +170,8 @@ impl<'a> Execution<'a> {
         if changes.bytes <= self.revision_buffer_bytes {
             return Ok(());
         }
-        changes.filtered_at.get_or_insert(self.hub.retain_watched(&mut changes.events));
-        changes.watched.append(&mut changes.events);
+        changes.watched.get_or_insert_default().append(self.hub, &mut changes.events);
         changes.bytes = 0;
-        self.is_partly_stored = true;
         partial::write(&*self.state.backend, self.first_revision, mem::take(&mut self.batch.rows))
     }
 

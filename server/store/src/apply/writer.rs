@@ -111,7 +111,7 @@ impl Writer {
             execution.finish_entry();
             execution.state.applied = position;
             is_new_term |= execution.state.terms.add(position);
-            if execution.bytes >= WRITE_BATCH_BYTES || execution.is_partly_stored {
+            if execution.bytes >= WRITE_BATCH_BYTES || execution.is_partly_stored() {
                 break;
             }
         }

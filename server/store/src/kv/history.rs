@@ -7,17 +7,20 @@ use bytes::Bytes;
 use super::{
     index::KeyRange,
     revision::Revision,
+    revision_blocks::Blocks,
     row::{KeyValueRef, RowKey, key_range},
 };
 use crate::{
     Store,
-    backend::Family,
+    backend::{Backend, Family},
     error::Error,
-    watch::{self, Event, Frame, History, KeyFilter, Kind},
+    watch::{self, Event, EventVisitor, Frame, History, KeyFilter, Kind},
 };
 
 /// Maximum number of keys scanned by [`History::next_change`]. This takes about 0.1 ms.
 const MAX_SCANNED_KEYS: usize = 16 << 10;
+/// Size of the events that [`History::visit_revision`] reads at a time.
+const READ_BYTES: usize = 64 << 10;
 
 impl History for Store {
     fn events(
@@ -28,6 +31,43 @@ impl History for Store {
         wanted: KeyFilter<'_>,
     ) -> Result<Vec<Arc<Frame>>, watch::Error> {
         events(self, from, to, limit_bytes, wanted).map_err(watch::Error::storage)
+    }
+
+    fn visit_revision(
+        &self,
+        from: Revision,
+        range: &watch::Range,
+        each: EventVisitor<'_>,
+    ) -> Result<Option<i64>, watch::Error> {
+        let Revision { main, sub: mut next } = from;
+        let state = self.shared.read();
+        let (backend, cache) = (state.backend.clone(), state.revision_blocks.clone());
+        drop(state);
+        let blocks = cache.get(main, || read_blocks(&*backend, main)).map_err(watch::Error::storage)?;
+        while let Some(block) = blocks.find(range, next) {
+            let [from, to] = [block.start, block.end].map(|sub| RowKey::put(Revision::new(main, sub)));
+            let (mut subs, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
+            next = block.end;
+            scan(&*backend, from.as_bytes(), to.as_bytes(), |row, pair, encoded| {
+                if bytes >= READ_BYTES {
+                    next = row.revision().sub;
+                    return ControlFlow::Break(());
+                }
+                if range.contains(pair.key) {
+                    bytes += encoded.len();
+                    subs.push(row.revision().sub);
+                    events.push(event(row, pair, encoded));
+                }
+                ControlFlow::Continue(())
+            })
+            .map_err(watch::Error::storage)?;
+            for (sub, event) in subs.into_iter().zip(frame(self, main, events).events) {
+                if each(event)?.is_break() {
+                    return Ok(Some(sub));
+                }
+            }
+        }
+        Ok(None)
     }
 
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, watch::Error> {
@@ -68,27 +108,60 @@ fn events(
     // Later rows may be a part of a revision.
     let (backend, end) = (state.backend.clone(), RowKey::bound(to.min(state.revision).saturating_add(1)));
     drop(state);
+    let options = &store.shared.options.watch;
+    let [max_scanned, max_kept] = [options.large_bytes, options.unshared_bytes()].map(|max| max.max(limit_bytes));
     let mut revisions: Vec<(i64, Vec<Event>)> = Vec::new();
-    let (mut bytes, mut is_corrupt) = (0, false);
-    backend.scan(Family::Key, &RowKey::bound(from.max(0)).min(end), Some(&end), &mut |key, value| {
-        let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
-            is_corrupt = true;
-            return ControlFlow::Break(());
-        };
-        let event = wanted(pair.key).then(|| event(row, &pair, value));
+    // `scanned` and `kept` are bytes of the last revision.
+    let (mut bytes, mut scanned, mut kept, mut is_large) = (0, 0, 0, false);
+    scan(&*backend, &RowKey::bound(from.max(0)).min(end), &end, |row, pair, encoded| {
+        let event = wanted(pair.key).then(|| event(row, pair, encoded));
+        let cost = event.as_ref().map_or(0, Event::cost);
         match revisions.last_mut() {
             Some((revision, events)) if *revision == row.revision().main => events.extend(event),
             // Stop only between two revisions, never within one.
             Some(_) if bytes >= limit_bytes => return ControlFlow::Break(()),
-            _ => revisions.push((row.revision().main, Vec::from_iter(event))),
+            _ => {
+                revisions.push((row.revision().main, Vec::from_iter(event)));
+                (scanned, kept) = (0, 0);
+            }
         }
-        bytes += key.len() + value.len();
+        bytes += row.as_bytes().len() + encoded.len();
+        scanned += Event::OVERHEAD_BYTES + encoded.len();
+        kept += cost;
+        is_large = scanned > max_scanned || kept > max_kept;
+        if is_large { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    let unread = |(revision, _)| Frame { revision, gap: Some(Box::default()), events: Box::default() };
+    let large = revisions.pop_if(|_| is_large).map(unread);
+    let frames = revisions.into_iter().map(|(revision, events)| frame(store, revision, events));
+    Ok(frames.chain(large).map(Arc::new).collect())
+}
+
+fn read_blocks(backend: &dyn Backend, revision: i64) -> Result<Blocks, Error> {
+    let mut blocks = Blocks::default();
+    scan(backend, &RowKey::bound(revision), &RowKey::bound(revision + 1), |row, pair, _| {
+        blocks.push(row.revision().sub, pair.key);
         ControlFlow::Continue(())
     })?;
-    if is_corrupt {
-        return Err(Error::Corrupt("a row of the history cannot be read".to_owned()));
-    }
-    Ok(revisions.into_iter().map(|(revision, events)| frame(store, revision, events)).collect())
+    Ok(blocks)
+}
+
+/// Calls `each` with the rows within `from..to`, parsed and encoded.
+fn scan(
+    backend: &dyn Backend,
+    from: &[u8],
+    to: &[u8],
+    mut each: impl FnMut(RowKey, &KeyValueRef<'_>, &[u8]) -> ControlFlow<()>,
+) -> Result<(), Error> {
+    let mut result = Ok(());
+    backend.scan(Family::Key, from, Some(to), &mut |key, value| {
+        let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
+            result = Err(Error::Corrupt("a row of the history cannot be read".to_owned()));
+            return ControlFlow::Break(());
+        };
+        each(row, &pair, value)
+    })?;
+    result
 }
 
 /// Returns the event of a row, still without its previous version.
@@ -102,11 +175,11 @@ fn event(row: RowKey, pair: &KeyValueRef<'_>, encoded: &[u8]) -> Event {
     }
 }
 
-fn frame(store: &Store, revision: i64, mut events: Vec<Event>) -> Arc<Frame> {
+fn frame(store: &Store, revision: i64, mut events: Vec<Event>) -> Frame {
     // Lock per revision, so that the writer isn't blocked for the whole read.
     let state = store.shared.read();
     for event in events.iter_mut().filter(|event| !event.create) {
         event.prev = state.index.get(&event.key, revision - 1).map(|version| version.modified);
     }
-    Arc::new(Frame { revision, filtered_at: None, events: events.into_boxed_slice() })
+    Frame { revision, gap: None, events: events.into_boxed_slice() }
 }

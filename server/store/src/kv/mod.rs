@@ -9,6 +9,7 @@ mod pages;
 mod pinned;
 mod response;
 pub mod revision;
+pub(crate) mod revision_blocks;
 pub mod row;
 mod selection;
 mod source;

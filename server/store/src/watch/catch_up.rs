@@ -54,8 +54,7 @@ impl Cursor {
             let (id, from) = self.pop_unsynced()?;
             let compact_revision = self.history.compact_revision();
             if from < compact_revision {
-                self.cancel(id);
-                batches.push(WatchBatch::Compacted { watch_id: id, compact_revision });
+                batches.push(self.cancel_compacted(id, compact_revision));
                 return None;
             }
             if !self.fast_forward(id, from) {
@@ -109,9 +108,7 @@ impl Cursor {
         if from > to {
             return Ok(Some(HistoryChunk { from, through: to, slots: VecDeque::new() }));
         }
-        if let Some(slots) = self.hub.frames(from, to, STEP_FRAMES)
-            && !self.watchers_with_gaps(&slots).any(|(_, watcher)| watcher.unsynced)
-        {
+        if let Some(slots) = self.hub.frames(from, to, STEP_FRAMES) {
             let through = slots.last().filter(|_| slots.len() == STEP_FRAMES).map_or(to, |slot| slot.revision());
             return Ok(Some(HistoryChunk { from, through, slots: slots.into() }));
         }

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 
 use super::catch_up::HistoryChunk;
 use super::inbox::{Inbox, RevisionSpan};
+use super::large::{LargeRevision, Reservation};
 use super::matcher::Matcher;
-use super::ring::Slot;
 use super::watcher::Watcher;
-use super::{Error, History, Hub, Range, WatchBatch, WatchSpec};
+use super::{Error, Frame, History, Hub, Range, WatchBatch, WatchSpec};
 
 /// One client's watch stream and its position in the published revisions. It is owned by the task that serves the
 /// stream. Only the `async` methods can take long.
@@ -41,6 +41,12 @@ pub struct Cursor {
     pub(super) chunk: Option<HistoryChunk>,
     /// IDs of the watchers with pending deliveries.
     pub(super) dirty: Vec<i64>,
+    pub(super) large: Option<LargeRevision>,
+    /// The newest large revision that any watcher has received. It can be after `position`.
+    pub(super) last_large_revision: i64,
+    /// Memory of the last response. The next call of [`Cursor::advance`] frees it.
+    pub(super) reservation: Option<Reservation>,
+    pub(super) copies: usize,
 }
 
 /// The result of adding a watcher. It has no events up to `revision`, so its client may resume after that. Without a
@@ -83,7 +89,17 @@ impl Cursor {
             unsynced_count: 0,
             chunk: None,
             dirty: Vec::new(),
+            large: None,
+            last_large_revision: 0,
+            reservation: None,
+            copies: 1,
         }
+    }
+
+    /// Reserves this multiple of a large response's memory, for a caller that converts the response.
+    pub fn with_copies(mut self, copies: usize) -> Self {
+        self.copies = copies;
+        self
     }
 
     /// Adds a watcher. If `id` is 0, chooses the next free ID.
@@ -121,6 +137,9 @@ impl Cursor {
     /// Removes a watcher. Returns the revision up to which it has all events, or `None` if no watcher has this ID.
     pub fn cancel(&mut self, id: i64) -> Option<i64> {
         let watcher = self.watchers.remove(&id)?;
+        if let Some(large) = &mut self.large {
+            large.waiting.remove(&id);
+        }
         let passed = if watcher.unsynced { 0 } else { self.position() };
         let revision = self.before_next_event(&watcher.spec.range, watcher.next_revision.max(passed + 1), self.head);
         if watcher.unsynced {
@@ -136,6 +155,11 @@ impl Cursor {
         Some(revision)
     }
 
+    pub(super) fn cancel_compacted(&mut self, watch_id: i64, compact_revision: i64) -> WatchBatch {
+        self.cancel(watch_id);
+        WatchBatch::Compacted { watch_id, compact_revision }
+    }
+
     /// Returns a revision up to `newest` that precedes all events of the range from revision `from` on.
     fn before_next_event(&self, range: &Range, from: i64, newest: i64) -> i64 {
         // Revision 1 has no events, and clients take 0 for the current revision.
@@ -144,7 +168,7 @@ impl Cursor {
 
     /// Returns true if [`Cursor::advance`] may have something to do.
     pub fn has_work(&self) -> bool {
-        self.unread.is_some() || self.unsynced_count > 0 || self.inbox.has_unread()
+        self.unread.is_some() || self.unsynced_count > 0 || self.large.is_some() || self.inbox.has_unread()
     }
 
     /// Waits until the hub publishes an event for this stream. May also return without one.
@@ -153,15 +177,23 @@ impl Cursor {
     }
 
     /// Delivers a bounded batch of new events, and one chunk of history to lagging watchers. Not cancel-safe: if the
-    /// future is dropped early, the cursor must be dropped too.
+    /// future is dropped early, the cursor must be dropped too. The caller must have sent the previous batches.
     pub async fn advance(&mut self) -> Result<Vec<WatchBatch>, Error> {
+        self.reservation = None;
+        if let Some(mut large) = self.large.take().filter(|large| !large.waiting.is_empty()) {
+            // The box keeps this rare step out of every stream's future.
+            let batch = Box::pin(self.deliver_large(&mut large)).await?;
+            // Even without waiting watchers, so that another call frees the reservation.
+            self.large = Some(large);
+            return Ok(Vec::from_iter(batch));
+        }
         let mut batches = Vec::new();
         self.pull();
         if self.unread.is_some() {
             self.read_ring().await?;
             self.flush_pending(None, &mut batches);
         }
-        if self.unsynced_count > 0 {
+        if self.unsynced_count > 0 && self.large.is_none() {
             self.catch_up(&mut batches).await?;
         }
         Ok(batches)
@@ -178,6 +210,7 @@ impl Cursor {
     pub fn progress(&mut self) -> Option<i64> {
         let position = self.position();
         let current = self.unsynced_count == 0
+            && position >= self.last_large_revision
             && !self.watchers.is_empty()
             && self.watchers.values().all(|watcher| watcher.spec.start_revision <= position);
         current.then_some(position)
@@ -190,7 +223,7 @@ impl Cursor {
         let mut due = Vec::new();
         for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.spec.progress_notify) {
             let quiet = std::mem::replace(&mut watcher.is_idle, true);
-            if quiet && !watcher.unsynced && watcher.spec.start_revision <= position {
+            if quiet && !watcher.unsynced && watcher.spec.start_revision.max(self.last_large_revision) <= position {
                 due.push(*id);
             }
         }
@@ -259,23 +292,21 @@ impl Cursor {
             self.skip_to_head();
             return Ok(());
         };
-        let with_gaps: Vec<i64> = self.watchers_with_gaps(&slots).map(|(id, _)| *id).collect();
-        for id in with_gaps {
-            self.mark_unsynced(id, self.position + 1);
-        }
         let count = self.fill_batch(&slots, None).await?;
         let is_partial = count < slots.len() || count == STEP_FRAMES;
         match slots[..count].last() {
             Some(last) if is_partial && last.revision() < span.last => self.position = last.revision(),
+            None if is_partial => {}
             _ => (self.unread, self.position) = (None, self.head),
         }
         Ok(())
     }
 
-    /// Returns the watchers whose events may have been removed from these revisions.
-    pub(super) fn watchers_with_gaps(&self, slots: &[Arc<Slot>]) -> impl Iterator<Item = (&i64, &Watcher)> {
-        let filtered = slots.iter().map(|slot| &slot.frame).filter(|frame| frame.filtered_at.is_some());
-        filtered.flat_map(|frame| self.watchers.iter().filter(|(_, watcher)| watcher.may_miss_events_of(frame)))
+    /// Returns the IDs of the [served](Watcher::is_served) watchers whose events may have been removed from `frame`.
+    pub(super) fn watchers_with_gaps(&self, frame: &Frame, catching_up_from: Option<i64>) -> impl Iterator<Item = i64> {
+        let watchers = frame.gap.iter().flat_map(|_| &self.watchers);
+        let has_gap = move |watcher: &Watcher| watcher.is_served(catching_up_from) && watcher.may_miss_events_of(frame);
+        watchers.filter(move |(_, watcher)| has_gap(watcher)).map(|(id, _)| *id)
     }
 
     /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers become unsynced and

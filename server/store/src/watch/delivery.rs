@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_machine::threads;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::cursor::STEP_FRAMES;
 use super::ring::Slot;
-use super::{Cursor, Error, Event, History};
+use super::{Cursor, Error, Event, History, Hub};
 use crate::kv::revision::Revision;
 
 /// Upper bound of the bytes that an event's encoding adds to its key-value pairs.
 const EVENT_OVERHEAD_BYTES: usize = 32;
+/// What each further event of a watcher counts towards a large revision. Streams share the keys and values, but not the
+/// entries of their responses, so these count several times their size.
+const EVENT_WEIGHT_BYTES: usize = 1 << 10;
 /// A response with several revisions has at most this multiple of `batch_bytes`. That leaves room for a full batch, its
 /// `prev_kv` values from the store, and the ordinary revision that has filled it.
 pub(super) const MAX_MERGED_BATCHES: usize = 4;
@@ -19,11 +23,20 @@ pub(super) const MAX_MERGED_BATCHES: usize = 4;
 /// The content of one watch response.
 #[derive(Debug)]
 pub enum WatchBatch {
-    /// Events of whole revisions in ascending order. `revision` is for the message's header: the watcher then has
-    /// all events up to it, so its client may resume after it.
-    Events { watch_id: i64, revision: i64, fragment: bool, events: Vec<Delivery> },
-    /// The watcher was removed, because the next revision that it needs is compacted.
+    /// Events in ascending order. `revision` is for the message's header: the watcher then has all events up to it,
+    /// so its client may resume after it.
+    Events { watch_id: i64, revision: i64, fragments: Fragments, events: Vec<Delivery> },
+    /// The watcher was removed, because the next revision that it needs is compacted, or too large for this member.
     Compacted { watch_id: i64, compact_revision: i64 },
+}
+
+/// Whether a revision may be split between responses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fragments {
+    Refused,
+    Accepted,
+    /// The revision continues in the stream's next batch, unless that cancels the watcher.
+    Continued,
 }
 
 /// One event for one watcher.
@@ -35,6 +48,10 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    pub(super) fn new(slot: &Arc<Slot>, event: usize, with_previous: bool) -> Self {
+        Self { slot: Arc::clone(slot), event: event as u32, with_previous }
+    }
+
     pub fn revision(&self) -> i64 {
         self.slot.revision()
     }
@@ -61,82 +78,96 @@ struct MissingPrevious {
 }
 
 impl Cursor {
-    /// Queues the events of the first `slots`, until they fill a batch. Returns the number of these slots, which is 0
-    /// only if there are none.
-    ///
-    /// If `catching_up_from` is `None`, only synced watchers get the events. Otherwise history is being replayed from
-    /// that revision, and only lagging watchers that need nothing earlier get them.
+    /// Queues the events of the first `slots` for the [served](super::watcher::Watcher::is_served) watchers, until they
+    /// fill a batch. Returns the number of these slots. If the first is a large revision, starts its delivery instead.
     pub(super) async fn fill_batch(
         &mut self,
         slots: &[Arc<Slot>],
         catching_up_from: Option<i64>,
     ) -> Result<usize, Error> {
-        let (mut count, mut bytes, mut missing) = (0, 0, Vec::new());
+        let large_bytes = self.large_bytes(catching_up_from);
+        let (mut count, mut bytes, mut missing, mut large) = (0, 0, Vec::new(), None);
         for slot in slots.iter().take(STEP_FRAMES) {
+            let Some(added) = self.deliver(slot, catching_up_from, &mut missing) else {
+                missing.retain(|previous| previous.slot.revision() < slot.revision());
+                large = Some(slot.revision());
+                break;
+            };
             count += 1;
-            bytes += self.deliver(slot, catching_up_from, &mut missing);
+            bytes += added;
             if bytes >= self.hub.options().batch_bytes {
                 break;
             }
         }
-        let Some(postponed) = self.load_prev_kvs(missing).await? else { return Ok(count) };
+        let Some(postponed) = self.load_prev_kvs(missing, large_bytes).await?.or(large) else { return Ok(count) };
         for id in &self.dirty {
             if let Some(watcher) = self.watchers.get_mut(id) {
                 watcher.pending.retain(|delivery| delivery.revision() < postponed);
             }
         }
+        if slots[0].revision() == postponed {
+            self.start_large(&slots[0].frame, catching_up_from);
+        }
         Ok(slots.partition_point(|slot| slot.revision() < postponed))
     }
 
+    /// Returns the size from which a revision is large. Streams share only the ring's events, unless they convert them.
+    fn large_bytes(&self, catching_up_from: Option<i64>) -> usize {
+        let options = self.hub.options();
+        if catching_up_from.is_none() && self.copies == 1 { options.large_bytes } else { options.unshared_bytes() }
+    }
+
     /// Queues the events of one revision for the watchers that match them. Returns their size, without the values that
-    /// it adds to `missing`.
+    /// it adds to `missing`. Stops and returns `None` if the revision is large.
     fn deliver(
         &mut self,
         slot: &Arc<Slot>,
         catching_up_from: Option<i64>,
         missing: &mut Vec<MissingPrevious>,
-    ) -> usize {
+    ) -> Option<usize> {
+        if self.watchers_with_gaps(&slot.frame, catching_up_from).next().is_some() {
+            return None;
+        }
+        let large_bytes = self.large_bytes(catching_up_from);
         let Self { matcher, watchers, dirty, hub, history, .. } = self;
-        let (mut bytes, compact_revision) = (0, history.compact_revision());
+        let (mut bytes, mut memory_bytes, compact_revision) = (0, 0, history.compact_revision());
         for (at, event) in slot.frame.events.iter().enumerate() {
-            let mut previous_copies = 0;
+            let (mut copies, mut previous_copies) = (0, 0);
             matcher.visit(&event.key, |id| {
                 let Some(watcher) = watchers.get_mut(&id) else { return };
-                let served = match catching_up_from {
-                    Some(from) => watcher.unsynced && watcher.next_revision >= from,
-                    None => !watcher.unsynced,
-                };
-                if !served || !watcher.wants(&slot.frame, event.kind) {
+                if !watcher.is_served(catching_up_from) || !watcher.wants(&slot.frame, event.kind) {
                     return;
                 }
                 if watcher.pending.is_empty() {
                     dirty.push(id);
+                } else {
+                    memory_bytes += EVENT_WEIGHT_BYTES;
                 }
                 // etcd reads the previous version at the revision before the event. That revision must not be
                 // compacted.
                 let with_previous =
                     watcher.spec.prev_kv && !event.create && event.prev.is_some() && slot.revision() > compact_revision;
-                watcher.pending.push(Delivery { slot: Arc::clone(slot), event: at as u32, with_previous });
-                bytes += EVENT_OVERHEAD_BYTES + event.kv.len();
+                watcher.pending.push(Delivery::new(slot, at, with_previous));
+                copies += 1;
                 previous_copies += usize::from(with_previous);
             });
-            let Some(revision) = event.prev.filter(|_| previous_copies > 0) else { continue };
-            if slot.previous(at).is_none()
-                && let Some(kv) = hub.buffered_kv(revision)
-            {
-                hub.cache_prev_kv(slot, at, Some(kv));
+            if copies == 0 {
+                continue;
             }
-            match slot.previous(at) {
-                Some(kv) => bytes += previous_copies * kv.as_ref().map_or(0, Bytes::len),
-                None => missing.push(MissingPrevious { slot: Arc::clone(slot), event: at, revision }),
+            let previous = event.prev.filter(|_| previous_copies > 0);
+            let previous_bytes = previous.map_or(0, |revision| find_previous(hub, slot, at, revision, missing));
+            bytes += copies * (EVENT_OVERHEAD_BYTES + event.kv.len()) + previous_copies * previous_bytes;
+            memory_bytes += event.kv.len() + previous_bytes;
+            if memory_bytes > large_bytes {
+                return None;
             }
         }
-        bytes
+        Some(bytes)
     }
 
-    /// Reads `prev_kv` values from the store until they fill a batch. Returns the first revision whose values are still
-    /// missing.
-    async fn load_prev_kvs(&self, missing: Vec<MissingPrevious>) -> Result<Option<i64>, Error> {
+    /// Reads `prev_kv` values from the store until they fill a batch, or make their revision large. Returns the first
+    /// revision whose values are still missing.
+    async fn load_prev_kvs(&self, missing: Vec<MissingPrevious>, large_bytes: usize) -> Result<Option<i64>, Error> {
         if missing.is_empty() {
             return Ok(None);
         }
@@ -150,6 +181,10 @@ impl Cursor {
                 current = slot.revision();
                 let kv = history.kv_at(revision)?;
                 bytes += kv.as_ref().map_or(0, Bytes::len);
+                // Other streams add their values to the same slot.
+                if bytes > large_bytes || slot.previous_bytes() > hub.options().large_bytes {
+                    return Ok(Some(current));
+                }
                 hub.cache_prev_kv(&slot, event, kv);
             }
             Ok(None)
@@ -162,10 +197,14 @@ impl Cursor {
         &self,
         read: impl FnOnce(&dyn History) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        // The semaphore is never closed. If it were, the read would merely exceed the concurrency limit.
-        let _permit = self.hub.history_readers().acquire().await.ok();
-        let history = Arc::clone(&self.history);
-        threads::spawn_blocking(move || read(&*history)).await.map_err(Error::Task)?
+        let (hub, history) = (self.hub.clone(), Arc::clone(&self.history));
+        // A connection stops polling a stream whose client doesn't read. The task frees the permit nevertheless.
+        let task = tokio::spawn(async move {
+            // The semaphore is never closed. If it were, the read would merely exceed the concurrency limit.
+            let _permit = hub.history_readers().acquire().await.ok();
+            threads::spawn_blocking(move || read(&*history)).await.map_err(Error::Task)?
+        });
+        AbortOnDropHandle::new(task).await.map_err(Error::Task)?
     }
 
     /// Turns each watcher's queued events into watch responses. For lagging watchers, the caller passes the revision
@@ -180,11 +219,28 @@ impl Cursor {
                 let Some(last) = events.last() else { break };
                 watcher.is_idle = false;
                 let revision = through.filter(|_| rest.is_empty()).unwrap_or(last.revision());
-                batches.push(WatchBatch::Events { watch_id, revision, fragment: watcher.spec.fragment, events });
+                batches.push(WatchBatch::Events { watch_id, revision, fragments: watcher.spec.fragments(), events });
                 events = rest;
             }
         }
     }
+}
+
+/// Returns the size of an event's `prev_kv` if it is in memory. Otherwise adds it to `missing`, and returns 0.
+fn find_previous(
+    hub: &Hub,
+    slot: &Arc<Slot>,
+    event: usize,
+    revision: Revision,
+    missing: &mut Vec<MissingPrevious>,
+) -> usize {
+    if slot.previous(event).is_none() {
+        match hub.buffered_kv(revision) {
+            Some(kv) => hub.cache_prev_kv(slot, event, Some(kv)),
+            None => missing.push(MissingPrevious { slot: Arc::clone(slot), event, revision }),
+        }
+    }
+    slot.previous(event).and_then(Option::as_ref).map_or(0, Bytes::len)
 }
 
 /// Returns how many events belong in the next response: those of the first revision, and of the following revisions

@@ -2,19 +2,28 @@
 
 use bytes::Bytes;
 
+use super::KeyBounds;
 use crate::kv::revision::Revision;
 
 /// The changes of one revision, in the order in which they were applied. They are delivered to a watcher together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     pub revision: i64,
-    /// The result of [`Hub::retain_watched`](super::Hub::retain_watched), if that has removed events. Watchers with a
-    /// later subscription must read this revision from history.
-    pub filtered_at: Option<Subscription>,
+    pub gap: Option<Box<Gap>>,
     pub events: Box<[Event]>,
 }
 
-/// Numbers a hub's watchers in the order of their creation.
+/// Describes the watchers whose events may be missing from a frame. They must read its revision from history. The
+/// default describes all watchers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Gap {
+    /// The frame is complete for watchers up to this subscription.
+    pub complete_through: Subscription,
+    /// Includes all keys of the revision.
+    pub keys: Option<KeyBounds>,
+}
+
+/// Numbers a hub's watchers in the order of their creation, from 1.
 pub type Subscription = u64;
 
 /// One change of one key.
@@ -47,8 +56,9 @@ impl Frame {
 }
 
 impl Event {
+    pub(crate) const OVERHEAD_BYTES: usize = 160;
+
     pub(crate) fn cost(&self) -> usize {
-        const EVENT_OVERHEAD_BYTES: usize = 160;
-        EVENT_OVERHEAD_BYTES + self.key.len() + self.kv.len()
+        Self::OVERHEAD_BYTES + self.key.len() + self.kv.len()
     }
 }

@@ -1,14 +1,18 @@
 //! The interface through which watchers read the MVCC history.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Frame, Range};
+use super::{Event, Frame, Range};
 use crate::kv::revision::Revision;
 
 /// Returns whether to keep the events of a key.
 pub type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
+
+/// Takes an event. Returns `Break` to refuse it and all later ones.
+pub type EventVisitor<'a> = &'a mut dyn FnMut(Event) -> Result<ControlFlow<()>, Error>;
 
 /// Access to the history, for streams that need revisions that are no longer buffered in memory. Methods that read the
 /// disk are called only on threads that may block. The other methods read only memory, as documented on each. Every
@@ -18,8 +22,13 @@ pub trait History: Send + Sync + 'static {
     /// returns at least the first frame. An empty result means that this range has no events. If a part of the range is
     /// compacted, frames may be missing, so the caller must check [`History::compact_revision`] afterwards.
     ///
-    /// The frames have only the events of `wanted` keys, so that a large revision costs other watchers no memory.
+    /// The frames have only the events of `wanted` keys. A large revision ends the result with an empty frame, which
+    /// has a gap for all watchers.
     fn events(&self, from: i64, to: i64, limit_bytes: usize, wanted: KeyFilter<'_>) -> Result<Vec<Arc<Frame>>, Error>;
+
+    /// Calls `each` with the events within `range`, from `from` to the end of its main revision. Returns the sub
+    /// revision of the event that `each` refuses. The caller must check [`History::compact_revision`] afterwards.
+    fn visit_revision(&self, from: Revision, range: &Range, each: EventVisitor<'_>) -> Result<Option<i64>, Error>;
 
     /// Returns the encoded `mvccpb.KeyValue` that was written at this revision, if it still exists.
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, Error>;
@@ -44,6 +53,8 @@ pub enum Error {
     Storage(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the task that read the history did not finish")]
     Task(#[source] tokio::task::JoinError),
+    #[error("other watch streams hold the memory for large revisions; retry, or use another member")]
+    NoMemory,
 }
 
 impl Error {

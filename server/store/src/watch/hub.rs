@@ -8,6 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
 use super::inbox::{Inbox, RevisionSpan};
+use super::large::Budget;
 use super::matcher::Matcher;
 use super::ring::{Ring, Slot};
 use super::{Event, Frame, Range, Subscription};
@@ -35,10 +36,24 @@ pub struct Options {
     pub chunk_bytes: usize,
     /// Bytes of events that a stream collects before it sends them. A single revision may be larger. Default 64 KiB.
     pub batch_bytes: usize,
+    /// A revision that takes more memory on one stream is large: it needs a share of `budget_bytes`. Default 4 MiB.
+    pub large_bytes: usize,
+    /// Memory for the responses with large revisions, on all streams. A watcher that alone needs more is cancelled.
+    pub budget_bytes: usize,
+    /// Memory for the watched events of a revision that is being applied. If they take more, watchers read them from
+    /// history.
+    pub watched_bytes: usize,
 }
 
 impl Default for Options {
     fn default() -> Self {
+        Self::for_memory_limit(usize::MAX)
+    }
+}
+
+impl Options {
+    /// Returns the defaults for a member that may use `limit_bytes` of memory.
+    pub fn for_memory_limit(limit_bytes: usize) -> Self {
         Self {
             ring_bytes: 64 << 20,
             max_watchers: 1_000_000,
@@ -46,7 +61,15 @@ impl Default for Options {
             history_readers: 2,
             chunk_bytes: 128 << 10,
             batch_bytes: 64 << 10,
+            large_bytes: 4 << 20,
+            budget_bytes: limit_bytes / 4,
+            watched_bytes: limit_bytes / 8,
         }
+    }
+
+    /// Replaces `large_bytes` for events that a stream doesn't share with others, because there may be many streams.
+    pub(crate) fn unshared_bytes(&self) -> usize {
+        self.large_bytes / 16
     }
 }
 
@@ -93,6 +116,7 @@ struct Shared {
     ring: RwLock<Ring>,
     index: Mutex<StreamIndex>,
     history_readers: Semaphore,
+    budget: Budget,
 }
 
 #[derive(Debug, Default)]
@@ -112,6 +136,7 @@ impl Hub {
         let shared = Shared {
             ring: RwLock::new(Ring::new(options.ring_bytes, revision)),
             history_readers: Semaphore::new(options.history_readers.max(1)),
+            budget: Budget::new(options.budget_bytes),
             options,
             counters: Counters::default(),
             revision: AtomicI64::new(revision),
@@ -152,9 +177,9 @@ impl Hub {
                     }
                 });
             }
-            if let Some(filtered_at) = frame.filtered_at {
+            if let Some(gap) = &frame.gap {
                 // The removed events may be for watchers that were created meanwhile.
-                let is_newer = |inbox: &&Arc<Inbox>| inbox.subscription.load(Ordering::Relaxed) > filtered_at;
+                let is_newer = |inbox: &&Arc<Inbox>| inbox.subscription.load(Ordering::Relaxed) > gap.complete_through;
                 let newer = inboxes.iter().flatten().filter(is_newer);
                 woken.extend(newer.filter(|inbox| inbox.add(span, *publications)).cloned());
             }
@@ -168,7 +193,7 @@ impl Hub {
 
     /// Removes the events that no watcher matches, so that a large revision needs less memory. Returns the newest
     /// subscription that it has considered.
-    pub fn retain_watched(&self, events: &mut Vec<Event>) -> Subscription {
+    pub(super) fn retain_watched(&self, events: &mut Vec<Event>) -> Subscription {
         let index = self.shared.index.lock();
         events.retain(|event| index.matcher.matches(&event.key));
         index.last_subscription
@@ -226,6 +251,10 @@ impl Hub {
 
     pub(super) fn options(&self) -> &Options {
         &self.shared.options
+    }
+
+    pub(super) fn budget(&self) -> &Budget {
+        &self.shared.budget
     }
 
     pub(super) fn history_readers(&self) -> &Semaphore {

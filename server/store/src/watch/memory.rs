@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::{Error, Event, Frame, History, KeyFilter, Kind, Range};
+use super::{Error, Event, EventVisitor, Frame, History, KeyFilter, Kind, Range};
 use crate::kv::revision::Revision;
 
 #[derive(Default)]
@@ -87,7 +87,7 @@ impl MemoryHistory {
         if events.is_empty() {
             return None;
         }
-        let frame = Arc::new(Frame { revision: main, filtered_at: None, events: events.into() });
+        let frame = Arc::new(Frame { revision: main, gap: None, events: events.into() });
         state.frames.insert(main, Arc::clone(&frame));
         state.log.push(Arc::clone(&frame));
         state.revision = main;
@@ -123,9 +123,19 @@ impl History for MemoryHistory {
             }
             size_bytes += frame.cost();
             let events = frame.events.iter().filter(|event| wanted(&event.key)).cloned().collect();
-            frames.push(Arc::new(Frame { revision: frame.revision, filtered_at: None, events }));
+            frames.push(Arc::new(Frame { revision: frame.revision, gap: None, events }));
         }
         Ok(frames)
+    }
+
+    fn visit_revision(&self, from: Revision, range: &Range, each: EventVisitor<'_>) -> Result<Option<i64>, Error> {
+        let frames = self.events(from.main, from.main, usize::MAX, &|_| true)?;
+        for (sub, event) in (0..).zip(frames.iter().flat_map(|frame| &frame.events)) {
+            if sub >= from.sub && range.contains(&event.key) && each(event.clone())?.is_break() {
+                return Ok(Some(sub));
+            }
+        }
+        Ok(None)
     }
 
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, Error> {

@@ -4,7 +4,7 @@
 //! buffer of the newest frames and an index of the watched ranges. Each client's stream is a [`Cursor`], a position in
 //! the ring, and has no queue of its own. The stream sleeps until a frame has an event for one of its watchers. If a
 //! slow client needs frames that the ring has dropped, its cursor reads them from [`History`] (the store). The writer
-//! never waits for this.
+//! never waits for this. A revision that needs much memory goes to one watcher at a time (`large`).
 
 mod catch_up;
 mod cursor;
@@ -14,6 +14,7 @@ mod history;
 mod hub;
 mod inbox;
 mod intervals;
+mod large;
 mod matcher;
 mod memory;
 mod range;
@@ -21,12 +22,13 @@ mod ring;
 mod watcher;
 
 pub use cursor::{CreateError, CreatedWatcher, Cursor};
-pub use delivery::{Delivery, WatchBatch};
-pub use frame::{Event, Frame, Kind, Subscription};
-pub use history::{Error, History, KeyFilter};
+pub use delivery::{Delivery, Fragments, WatchBatch};
+pub use frame::{Event, Frame, Gap, Kind, Subscription};
+pub use history::{Error, EventVisitor, History, KeyFilter};
 pub use hub::{Counters, Hub, Options};
+pub use large::WatchedEvents;
 pub use memory::MemoryHistory;
-pub use range::Range;
+pub use range::{KeyBounds, Range};
 pub use watcher::{Filters, WatchSpec};
 
 /// Tests watchers with random writes, compactions, snapshots and slow clients, and compares the received events with
@@ -138,8 +140,15 @@ mod tests {
     }
 
     impl Harness {
-        fn new() -> Self {
-            let options = Options { ring_bytes: 2200, chunk_bytes: 1000, batch_bytes: 300, ..Options::default() };
+        fn new(large_bytes: usize) -> Self {
+            let options = Options {
+                ring_bytes: 2200,
+                chunk_bytes: 1000,
+                batch_bytes: 300,
+                large_bytes,
+                watched_bytes: 600,
+                ..Options::default()
+            };
             let store = Arc::new(MemoryHistory::default());
             let hub = Hub::new(options, store.revision());
             let streams = (0..STREAMS).map(|_| (Cursor::new(&hub, Arc::clone(&store) as _), HashMap::new())).collect();
@@ -166,10 +175,10 @@ mod tests {
                     self.hub.publish(self.unpublished.drain(..count).collect());
                 }
                 Step::Filter => {
-                    for frame in self.unpublished.iter_mut().map(Arc::make_mut) {
-                        let mut events = frame.events.to_vec();
-                        frame.filtered_at.get_or_insert(self.hub.retain_watched(&mut events));
-                        frame.events = events.into();
+                    for frame in self.unpublished.iter_mut().filter(|frame| frame.gap.is_none()) {
+                        let mut watched = WatchedEvents::default();
+                        watched.append(&self.hub, &mut frame.events.to_vec());
+                        *frame = Arc::new(watched.into_frame(frame.revision));
                     }
                 }
                 Step::Snapshot => {
@@ -335,10 +344,13 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
-        fn watchers_get_every_event_exactly_once_and_in_order(steps in prop::collection::vec(step(), 1..120)) {
-            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        fn watchers_get_every_event_exactly_once_and_in_order(
+            steps in prop::collection::vec(step(), 1..120),
+            large_bytes in prop_oneof![200usize..2000, Just(1 << 20)],
+        ) {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
             runtime.block_on(async {
-                let mut harness = Harness::new();
+                let mut harness = Harness::new(large_bytes);
                 for step in steps {
                     harness.step(step).await;
                 }
@@ -456,6 +468,10 @@ mod tests {
             _limit_bytes: usize,
             _: KeyFilter<'_>,
         ) -> Result<Vec<Arc<Frame>>, Error> {
+            Err(Error::storage("the history was read"))
+        }
+
+        fn visit_revision(&self, _: Revision, _: &Range, _: EventVisitor<'_>) -> Result<Option<i64>, Error> {
             Err(Error::storage("the history was read"))
         }
 

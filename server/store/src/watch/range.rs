@@ -43,6 +43,32 @@ impl Range {
     }
 }
 
+/// The lowest and the highest of some keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyBounds {
+    lowest: Vec<u8>,
+    highest: Vec<u8>,
+}
+
+impl KeyBounds {
+    pub fn new(key: &[u8]) -> Self {
+        Self { lowest: key.to_vec(), highest: key.to_vec() }
+    }
+
+    pub fn add(&mut self, key: &[u8]) {
+        if *key < *self.lowest {
+            key.clone_into(&mut self.lowest);
+        } else if *key > *self.highest {
+            key.clone_into(&mut self.highest);
+        }
+    }
+
+    pub fn overlaps(&self, range: &Range) -> bool {
+        let (start, _) = range.as_request();
+        range.contains(&self.lowest) || (&*self.lowest..=&*self.highest).contains(&&**start)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

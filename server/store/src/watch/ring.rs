@@ -26,7 +26,11 @@ impl Slot {
     }
 
     fn bytes(&self) -> usize {
-        self.frame_bytes + self.previous_bytes.load(Ordering::Relaxed)
+        self.frame_bytes + self.previous_bytes()
+    }
+
+    pub(super) fn previous_bytes(&self) -> usize {
+        self.previous_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -40,7 +44,7 @@ impl Slot {
     }
 
     /// Caches the `prev_kv` of event number `event`. Returns the bytes added, which is 0 if it was already cached.
-    fn fill(&self, event: usize, kv: Option<Bytes>) -> usize {
+    pub(super) fn fill(&self, event: usize, kv: Option<Bytes>) -> usize {
         let size_bytes = kv.as_ref().map_or(0, Bytes::len);
         let filled = self.previous.get(event).is_some_and(|cell| cell.set(kv).is_ok());
         if filled { size_bytes } else { 0 }
@@ -105,7 +109,7 @@ impl Ring {
     /// Updates the accounting after a frame was evicted.
     fn on_evicted(&mut self, slot: &Slot) {
         self.frame_bytes -= slot.frame_bytes;
-        self.previous_bytes.fetch_sub(slot.previous_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.previous_bytes.fetch_sub(slot.previous_bytes(), Ordering::Relaxed);
         self.complete_from = self.complete_from.max(slot.revision() + 1);
     }
 
@@ -123,11 +127,11 @@ impl Ring {
         Some(self.slots.range(start..).take_while(|slot| slot.revision() <= to).take(limit).cloned().collect())
     }
 
-    /// Returns the encoded `mvccpb.KeyValue` that was put at `revision`, if it is buffered. An unfiltered frame has
+    /// Returns the encoded `mvccpb.KeyValue` that was put at `revision`, if it is buffered. A frame without a gap has
     /// all events of its revision, so the sub revision is an index into them.
     pub(super) fn kv_at(&self, revision: Revision) -> Option<Bytes> {
         let at = self.slots.binary_search_by_key(&revision.main, |slot| slot.revision()).ok()?;
-        let frame = Some(&self.slots[at].frame).filter(|frame| frame.filtered_at.is_none())?;
+        let frame = Some(&self.slots[at].frame).filter(|frame| frame.gap.is_none())?;
         Some(frame.events.get(revision.sub as usize)?.kv.clone())
     }
 
@@ -158,7 +162,7 @@ mod tests {
     fn frame(revision: i64, value_bytes: usize) -> Arc<Frame> {
         let kv = Bytes::from(vec![0; value_bytes]);
         let event = Event { kind: Kind::Put, key: Bytes::from_static(b"k"), kv, create: true, prev: None };
-        Arc::new(Frame { revision, filtered_at: None, events: Box::new([event]) })
+        Arc::new(Frame { revision, gap: None, events: Box::new([event]) })
     }
 
     fn revisions(slots: Option<Vec<Arc<Slot>>>) -> Option<Vec<i64>> {

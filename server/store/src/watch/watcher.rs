@@ -1,6 +1,6 @@
 //! A watcher: the client's request and the watcher's progress.
 
-use super::{Delivery, Frame, Kind, Range, Subscription};
+use super::{Delivery, Fragments, Frame, Kind, Range, Subscription};
 
 /// A client's request to watch a range.
 #[derive(Debug, Clone)]
@@ -15,6 +15,12 @@ pub struct WatchSpec {
     pub fragment: bool,
     /// Whether the client gets progress notifications while there are no events.
     pub progress_notify: bool,
+}
+
+impl WatchSpec {
+    pub(super) fn fragments(&self) -> Fragments {
+        if self.fragment { Fragments::Accepted } else { Fragments::Refused }
+    }
 }
 
 /// The kinds of events that the client doesn't want.
@@ -53,9 +59,21 @@ impl Watcher {
         Self { spec, subscription, next_revision, unsynced: false, is_idle: true, pending: Vec::new() }
     }
 
+    /// Returns whether a step delivers to this watcher. If `catching_up_from` is `None`, it is for synced watchers.
+    /// Otherwise it replays history from that revision, for the lagging watchers that need nothing earlier.
+    pub(super) fn is_served(&self, catching_up_from: Option<i64>) -> bool {
+        match catching_up_from {
+            Some(from) => self.unsynced && self.next_revision >= from,
+            None => !self.unsynced,
+        }
+    }
+
     /// Returns whether events that this watcher needs may have been removed from the frame.
     pub(super) fn may_miss_events_of(&self, frame: &Frame) -> bool {
-        frame.revision >= self.next_revision && frame.filtered_at.is_some_and(|last| last < self.subscription)
+        let Some(gap) = &frame.gap else { return false };
+        frame.revision >= self.next_revision
+            && gap.complete_through < self.subscription
+            && gap.keys.as_ref().is_none_or(|keys| keys.overlaps(&self.spec.range))
     }
 
     pub(super) fn wants(&self, frame: &Frame, kind: Kind) -> bool {

@@ -1,12 +1,15 @@
 //! Requests that change more than fits into memory, or that name the same keys many times.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Waker};
 
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use quorate_store::backend::{Backend, Batch, Family, RocksBackend, RowVisitor, View};
+use quorate_store::kv::revision::Revision;
 use quorate_store::kv::row::RowKey;
-use quorate_store::watch::{Cursor, Delivery, Filters, History, Range, WatchBatch, WatchSpec};
+use quorate_store::watch::{self, Cursor, Delivery, Filters, Fragments, History, Range, WatchBatch, WatchSpec};
 
 use super::model::{actions, to_request};
 use super::*;
@@ -146,9 +149,165 @@ fn watch(subject: &TestStore, range: [&str; 2], start_revision: i64) -> Cursor {
 }
 
 async fn next_events(cursor: &mut Cursor) -> Vec<Delivery> {
-    match cursor.advance().await.unwrap().into_iter().next() {
-        Some(WatchBatch::Events { events, .. }) => events,
-        other => panic!("{other:?}"),
+    loop {
+        if let WatchBatch::Events { events, .. } = next_batch(cursor).await.unwrap() {
+            return events;
+        }
+    }
+}
+
+async fn next_batch(cursor: &mut Cursor) -> Result<WatchBatch, watch::Error> {
+    loop {
+        assert!(cursor.has_work());
+        if let Some(batch) = cursor.advance().await?.into_iter().next() {
+            return Ok(batch);
+        }
+    }
+}
+
+/// Opens a store with the keys 100 to 199, whose values take twice the budget for large revisions.
+fn store_with_small_budget(watched_bytes: usize) -> TestStore {
+    let watch = watch::Options {
+        large_bytes: 1000,
+        chunk_bytes: 1,
+        budget_bytes: 500_000,
+        watched_bytes,
+        ..Default::default()
+    };
+    let options = Options { revision_buffer_bytes: 256, watch, ..options() };
+    let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap());
+    subject.apply_all((100..200).map(|key| put(&key.to_string(), &"v".repeat(10_000))).collect());
+    subject
+}
+
+#[tokio::test]
+async fn only_watcher_that_alone_exceeds_budget_is_cancelled() {
+    for (watched_bytes, is_lagging) in [(usize::MAX, false), (0, false), (0, true)] {
+        let mut subject = store_with_small_budget(watched_bytes);
+        let start = |subject: &TestStore| {
+            let mut cursor = watch(subject, ["1", "2"], 102);
+            cursor.watch(1, spec(["100", "140"], 102)).unwrap();
+            cursor.watch(2, spec(["160", "2"], 102)).unwrap();
+            cursor.watch(3, WatchSpec { prev_kv: false, ..spec(["1", "2"], 102) }).unwrap();
+            cursor
+        };
+        let synced = (!is_lagging).then(|| start(&subject));
+        subject.apply(delete("1", "2")).unwrap();
+        let mut cursor = synced.unwrap_or_else(|| start(&subject));
+
+        let first = next_batch(&mut cursor).await.unwrap();
+        assert!(matches!(first, WatchBatch::Compacted { watch_id: 0, compact_revision: 103 }));
+        for (keys, has_previous) in [(100..140, true), (160..200, true), (100..200, false)] {
+            let events = next_events(&mut cursor).await;
+            assert!(events.iter().map(|one| one.event().key.clone()).eq(keys.map(|key| key.to_string())));
+            assert!(events.iter().all(|one| one.previous().is_some() == has_previous));
+            assert_eq!(cursor.progress(), None, "the stream's position is before these events");
+        }
+        while cursor.has_work() {
+            assert!(cursor.advance().await.unwrap().is_empty());
+        }
+        assert_eq!(cursor.progress(), Some(102));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_waits_for_memory_of_unsent_response() {
+    let mut subject = store_with_small_budget(usize::MAX);
+    let [mut stalled, mut refused, mut later] = [(); 3].map(|()| watch(&subject, ["100", "140"], 0));
+    let mut small = watch(&subject, ["150", "153"], 0);
+    subject.apply(delete("1", "2")).unwrap();
+
+    assert_eq!(next_events(&mut stalled).await.len(), 40);
+    assert_eq!(next_events(&mut small).await.len(), 3);
+    assert!(matches!(next_batch(&mut refused).await, Ok(WatchBatch::Compacted { compact_revision: 103, .. })));
+    stalled.advance().await.unwrap();
+    assert_eq!(next_events(&mut later).await.len(), 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_keep_waiting_while_slow_clients_read_in_turn() {
+    let mut subject = store_with_small_budget(usize::MAX);
+    let cursors = [(); 5].map(|()| watch(&subject, ["100", "140"], 0));
+    subject.apply(delete("1", "2")).unwrap();
+    let clients = cursors.map(|mut cursor| async move {
+        assert!(matches!(next_batch(&mut cursor).await, Ok(WatchBatch::Events { .. })));
+        tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+    });
+    tokio::task::JoinSet::from_iter(clients).join_all().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unshared_copies_of_one_value_need_budget() {
+    let watch_options = watch::Options::for_memory_limit(6 << 20);
+    let options = Options { watch: watch_options, ..options() };
+    let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap());
+    subject.put("a", &"v".repeat(1 << 20));
+    let [mut holder, lagging] = [2, 2].map(|start| watch(&subject, ["a", ""], start));
+    let [mut synced, converting] = [1, 4].map(|copies| watch(&subject, ["a", ""], 0).with_copies(copies));
+    assert_eq!(next_events(&mut holder).await.len(), 1);
+    subject.delete("a", "");
+
+    for mut unshared in [lagging, converting, watch(&subject, ["a", ""], 3)] {
+        assert!(matches!(next_batch(&mut unshared).await, Err(watch::Error::NoMemory)));
+    }
+    assert!(next_events(&mut synced).await[0].previous().is_some());
+}
+
+#[tokio::test]
+async fn watcher_that_accepts_fragments_gets_revision_beyond_budget() {
+    for watched_bytes in [usize::MAX, 0] {
+        let mut subject = store_with_small_budget(watched_bytes);
+        let mut cursor = watch(&subject, ["unrelated", ""], 0);
+        cursor.watch(1, WatchSpec { fragment: true, ..spec(["1", "2"], 0) }).unwrap();
+        subject.apply(delete("1", "2")).unwrap();
+        for key in 100..200 {
+            let Ok(WatchBatch::Events { revision, fragments, events, .. }) = next_batch(&mut cursor).await else {
+                panic!()
+            };
+            assert_eq!(
+                (revision, fragments),
+                if key < 199 { (101, Fragments::Continued) } else { (102, Fragments::Accepted) }
+            );
+            assert!(matches!(&events[..], [one] if one.event().key == key.to_string() && one.previous().is_some()));
+        }
+    }
+}
+
+#[tokio::test]
+async fn unrelated_watcher_survives_compaction_of_revision_that_was_not_kept() {
+    let mut subject = store_with_small_budget(0);
+    let [mut related, mut unrelated] = ["150", "z"].map(|key| watch(&subject, [key, ""], 0));
+    subject.apply_all(vec![delete("1", "2"), put("z", ""), compact(103)]);
+    assert!(matches!(next_batch(&mut related).await, Ok(WatchBatch::Compacted { compact_revision: 103, .. })));
+    assert!(matches!(next_batch(&mut unrelated).await, Ok(WatchBatch::Events { revision: 103, .. })));
+}
+
+#[tokio::test]
+async fn streams_that_are_not_polled_leave_history_to_others() {
+    let subject = store_with_small_budget(0);
+    let mut stalled = [(); 3].map(|()| watch(&subject, ["1", "2"], 2));
+    let mut reads = stalled.each_mut().map(|cursor| Box::pin(cursor.advance()));
+    for read in &mut reads {
+        let _ = read.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    }
+    let mut other = watch(&subject, ["1", "2"], 2);
+    tokio::time::timeout(std::time::Duration::from_secs(30), next_events(&mut other)).await.unwrap();
+}
+
+#[test]
+fn revision_is_visited_in_order_across_blocks() {
+    let mut subject = TestStore::in_memory();
+    let keys: Vec<_> = (1500..2000).chain(1000..1500).map(|key| key.to_string()).collect();
+    let success = keys.iter().map(|key| put_op(key, &"v".repeat(1000))).collect();
+    subject.txn(pb::TxnRequest { success, ..Default::default() });
+    for range in [["1", "2"], ["1400", "1600"], ["1999", ""], ["0", "1001"], ["3", "\0"]] {
+        let (range, mut visited) = (spec(range, 0).range, Vec::new());
+        let rest = subject.store.visit_revision(Revision::new(2, 7), &range, &mut |event| {
+            visited.push(event.key);
+            Ok(ControlFlow::Continue(()))
+        });
+        assert_eq!(rest.unwrap(), None);
+        assert!(visited.iter().eq(keys[7..].iter().filter(|key| range.contains(key.as_bytes()))));
     }
 }
 
@@ -165,7 +324,7 @@ async fn synced_watchers_share_revision_that_was_stored_in_parts_and_survive_its
     subject.put("z", "later");
     subject.apply(compact(3)).unwrap();
     let (one, other) = (next_events(&mut one).await, next_events(&mut other).await);
-    assert!(std::ptr::eq(one[0].event(), other[0].event()));
+    assert_eq!(one[0].event().kv.as_ptr(), other[0].event().kv.as_ptr());
 }
 
 #[tokio::test]

@@ -2,12 +2,13 @@
 //!
 //! - [`service`] opens a stream, and [`session`] serves it: it reads the client's requests, and returns the events for
 //!   its watchers.
-//! - [`responses`] creates the messages.
+//! - [`responses`] creates the messages, and [`body`] encodes them.
 //! - [`termination`] ends the stream when the member stops or has no leader.
 //! - [`send_timer`] measures how long each message takes to send.
 //!
 //! [`quorate_store::watch`] decides which events a watcher receives.
 
+mod body;
 mod responses;
 mod send_timer;
 mod service;
@@ -17,5 +18,6 @@ mod termination;
 #[cfg(test)]
 mod test_member;
 
+pub(super) use body::stream_body;
 pub use responses::{before_start, into_fragments, mod_revision};
 pub use service::{Authorizer, HeaderFn, Options, Service, StreamContext};

@@ -5,7 +5,7 @@ use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::mvccpb::Event;
 use quorate_proto::served::mvccpb::event::EventType;
-use quorate_store::watch::{Delivery, Kind, WatchBatch};
+use quorate_store::watch::{Delivery, Fragments, Kind, WatchBatch};
 
 use super::HeaderFn;
 
@@ -38,10 +38,14 @@ pub(super) fn batch(header: &HeaderFn, batch: WatchBatch, limit_bytes: usize) ->
         WatchBatch::Compacted { watch_id, compact_revision } => {
             vec![pb::WatchResponse { compact_revision, ..canceled(header, watch_id, 0) }]
         }
-        WatchBatch::Events { watch_id, revision, fragment, events } => {
+        WatchBatch::Events { watch_id, revision, fragments, events } => {
             let events = events.iter().map(event).collect();
-            let response = pb::WatchResponse { events, ..progress(header, watch_id, revision) };
-            if fragment { into_fragments(response, limit_bytes) } else { vec![response] }
+            let response = pb::WatchResponse {
+                events,
+                fragment: fragments == Fragments::Continued,
+                ..progress(header, watch_id, revision)
+            };
+            if fragments == Fragments::Refused { vec![response] } else { into_fragments(response, limit_bytes) }
         }
     }
 }
@@ -60,17 +64,19 @@ fn event(delivery: &Delivery) -> Event {
 }
 
 /// Splits a message into fragments of less than `limit_bytes`. Each fragment has at least one event, and all fragments
-/// except the last have `fragment` set. Their headers have the last revision that is complete with them.
-pub fn into_fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
+/// have `fragment` set, except the last of a complete message. Their headers have the last revision that is complete
+/// with them.
+pub fn into_fragments(mut response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
     if response.events.len() < 2 || response.encoded_len() < limit_bytes {
         return vec![response];
     }
-    let head = pb::WatchResponse { events: Vec::new(), fragment: true, ..response.clone() };
+    let events = std::mem::take(&mut response.events);
+    let head = pb::WatchResponse { fragment: true, ..response };
     let head_bytes = head.encoded_len();
     let mut fragments = Vec::new();
     let mut current = head.clone();
     let mut current_bytes = head_bytes;
-    for event in response.events {
+    for event in events {
         let event_bytes = field_bytes(event.encoded_len());
         if !current.events.is_empty() && current_bytes + event_bytes >= limit_bytes {
             if let Some((header, next)) = current.header.as_mut().zip(mod_revision(&event)) {
@@ -82,7 +88,7 @@ pub fn into_fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb
         current.events.push(event);
         current_bytes += event_bytes;
     }
-    current.fragment = false;
+    current.fragment = response.fragment;
     fragments.push(current);
     fragments
 }

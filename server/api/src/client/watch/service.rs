@@ -17,7 +17,11 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 
 use super::send_timer::SendTimer;
 use super::session::Session;
-use super::termination;
+use super::{body, termination};
+use crate::client::InProcess;
+
+/// Memory of a response in the JSON gateway, relative to gRPC. The gateway also holds it encoded, decoded and as text.
+const JSON_COPIES: usize = 4;
 
 /// Function that creates the header of a message for a revision. It adds the current cluster id, member id and term.
 pub type HeaderFn = Arc<dyn Fn(i64) -> pb::ResponseHeader + Send + Sync>;
@@ -110,7 +114,7 @@ impl Service {
     }
 }
 
-type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
+pub(super) type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Watch for Service {
@@ -131,7 +135,8 @@ impl Watch for Service {
             needs_leader.then(|| shared.has_leader.clone()),
             shared.options.no_leader_timeout,
         );
-        let cursor = Cursor::new(&shared.hub, Arc::clone(&shared.history));
+        let copies = if extensions.get::<InProcess>().is_some() { JSON_COPIES } else { 1 };
+        let cursor = Cursor::new(&shared.hub, Arc::clone(&shared.history)).with_copies(copies);
         let send_timer = SendTimer::new(self.metrics.clone());
         let caller = StreamContext { metadata, extensions, client: OnceLock::new(), user: OnceLock::new() };
         let session = Session::new(shared, caller, cursor, requests, Box::pin(end), send_timer);
@@ -139,7 +144,7 @@ impl Watch for Service {
         let responses = stream::unfold(Box::new(session), |mut session| async move {
             session.next().await.map(|response| (response, session))
         });
-        Ok(Response::new(Box::pin(responses)))
+        Ok(body::respond(Box::pin(responses)))
     }
 }
 
@@ -510,5 +515,23 @@ mod tests {
         member.put("b", "1");
         member.put("a", "2");
         assert_eq!(stream.revisions(4).await, [2, 4]);
+    }
+
+    #[tokio::test]
+    async fn nothing_comes_between_fragments_of_large_revision() {
+        let member =
+            TestMember::start(store::Options { large_bytes: 1000, ..Default::default() }, Options::default()).await;
+        let mut stream = member.watch().await;
+        stream.create(client::WatchCreateRequest { fragment: true, ..all_keys() }).await;
+        // Too much for the connection's buffers.
+        let (keys, value): (Vec<_>, _) = ((0..40).map(|number| format!("k{number}")).collect(), "v".repeat(200 << 10));
+        member.write(&keys.iter().map(|key| (&key[..], Some(&value[..]))).collect::<Vec<_>>());
+        assert!(stream.next().await.fragment);
+        stream.cancel(0).await;
+        for left in (0..39).rev() {
+            let response = stream.next().await;
+            assert_eq!((response.events.len(), response.fragment, revision(&response) == 1), (1, left > 0, left > 0));
+        }
+        assert!(stream.next().await.canceled);
     }
 }

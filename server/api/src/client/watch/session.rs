@@ -44,6 +44,8 @@ pub(super) struct Session {
     progress_timer: Option<ProgressTimer>,
     end: Pin<Box<dyn Future<Output = Status> + Send>>,
     ended: bool,
+    /// Whether the last response was a fragment that continues.
+    is_within_revision: bool,
     send_timer: SendTimer,
 }
 
@@ -73,6 +75,7 @@ impl Session {
             progress_timer: None,
             end,
             ended: false,
+            is_within_revision: false,
             send_timer,
         }
     }
@@ -98,7 +101,14 @@ impl Session {
         loop {
             if let Some(response) = self.responses.pop_front() {
                 self.cursor.hub().counters().add_pending_events(-(response.events.len() as i64));
+                self.is_within_revision = response.fragment;
                 return Ok(Some(response));
+            }
+            // etcd's client loses the fragments if any other response comes between them.
+            if std::mem::take(&mut self.is_within_revision) {
+                let batches = self.advance().await?;
+                self.queue(batches);
+                continue;
             }
             if self.cancel_unauthorized(&mut Vec::new())? || self.send_requested_progress() || self.send_due_progress()
             {
@@ -121,18 +131,7 @@ impl Session {
         {
             self.handle(request?).await;
         }
-        let batches = tokio::select! {
-            biased;
-            status = &mut self.end => return Err(status),
-            batches = self.cursor.advance() => batches,
-        };
-        let mut batches = batches.map_err(|error| {
-            tracing::error!(
-                error = &error as &dyn std::error::Error,
-                "closing watch stream: failed to read event history"
-            );
-            Status::unavailable(format!("etcdserver: {error}"))
-        })?;
+        let mut batches = self.advance().await?;
         // The store publishes permissions before events, so this check covers every change that precedes the events.
         self.cancel_unauthorized(&mut batches)?;
         self.queue(batches);
@@ -140,6 +139,21 @@ impl Session {
             tokio::task::yield_now().await;
         }
         Ok(())
+    }
+
+    async fn advance(&mut self) -> Result<Vec<WatchBatch>, Status> {
+        let batches = tokio::select! {
+            biased;
+            status = &mut self.end => return Err(status),
+            batches = self.cursor.advance() => batches,
+        };
+        batches.map_err(|error| {
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "closing watch stream: failed to read event history"
+            );
+            Status::unavailable(format!("etcdserver: {error}"))
+        })
     }
 
     async fn wait(&mut self) -> Result<(), Status> {

@@ -142,6 +142,7 @@ impl Broadcast {
             () = self.wait_until_empty() => return Err(WatchEnd::NoSubscribers),
         };
         let mut messages = opened.map_err(WatchEnd::Failed)?;
+        let mut fragments = Vec::new();
         loop {
             let message = tokio::select! {
                 message = messages.message() => message,
@@ -154,7 +155,13 @@ impl Broadcast {
                 }
             };
             match message {
-                Ok(Some(message)) => self.handle_response(message, hub).await?,
+                Ok(Some(message)) if message.fragment => fragments.extend(message.events),
+                Ok(Some(mut message)) => {
+                    if !message.canceled {
+                        message.events.splice(..0, std::mem::take(&mut fragments));
+                    }
+                    self.handle_response(message, hub).await?;
+                }
                 Ok(None) => return Err(WatchEnd::Failed(Status::unavailable("the member ended the watch"))),
                 Err(status) => return Err(WatchEnd::Failed(status)),
             }
@@ -166,13 +173,14 @@ impl Broadcast {
     }
 
     fn create_request(&self) -> pb::WatchRequest {
-        let WatchSpec { key, range_end, filters, prev_kv, progress_notify, headers: _ } = self.spec.clone();
+        let WatchSpec { key, range_end, filters, prev_kv, progress_notify, fragment, headers: _ } = self.spec.clone();
         let create = pb::WatchCreateRequest {
             key,
             range_end,
             filters,
             prev_kv,
             progress_notify,
+            fragment,
             start_revision: self.state().next,
             ..Default::default()
         };
@@ -425,6 +433,7 @@ mod tests {
     #[tokio::test]
     async fn client_stream_fails_when_resumed_watch_is_rejected() {
         let spec = WatchSpec {
+            fragment: false,
             key: "key".into(),
             range_end: Default::default(),
             filters: Vec::new(),

@@ -194,9 +194,10 @@ impl Session {
         self.service.hub.namespace().prefix_interval(&mut key, &mut range_end);
         filters.sort_unstable();
         filters.dedup();
-        let spec = WatchSpec { key, range_end, filters, prev_kv, progress_notify, headers: self.headers.clone() };
-        let handle = WatcherHandle::new();
         let pb::WatchCreateRequest { fragment, start_revision, .. } = create;
+        let spec =
+            WatchSpec { key, range_end, filters, prev_kv, progress_notify, fragment, headers: self.headers.clone() };
+        let handle = WatcherHandle::new();
         self.watchers
             .insert(handle.number, Watcher { id, handle: handle.clone(), fragment, start_revision, revision: 0 });
         // A progress response covers all watchers of the stream, so a pending one must wait for this watcher too.

@@ -21,6 +21,8 @@ pub(super) struct WatchSpec {
     pub filters: Vec<i32>,
     pub prev_kv: bool,
     pub progress_notify: bool,
+    /// The proxy joins the fragments again, but a member sends the largest revisions only in that form.
+    pub fragment: bool,
     /// gRPC metadata for the upstream watch: the auth token, and whether a leader is required.
     pub headers: Vec<(&'static str, String)>,
 }

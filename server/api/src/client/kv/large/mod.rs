@@ -29,7 +29,7 @@ const LARGE_BYTES: usize = 256 << 10;
 /// Size of a frame, unless a single pair is larger. Other tasks run between two frames.
 const FRAME_BYTES: usize = 64 << 10;
 /// Size of the header before a gRPC message: one byte for compression, and four for the length.
-const GRPC_HEADER_BYTES: usize = 5;
+pub const GRPC_HEADER_BYTES: usize = 5;
 /// Largest message that Go's clients accept by default. etcd's servers don't send larger ones, either.
 pub const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// Responses with more key-value pairs than this are sized and dropped on a blocking thread, because both are slow.
@@ -54,15 +54,19 @@ fn prepare<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
         return Ok(Response::new(response));
     }
     let sections = response.into_sections();
-    let bytes = sections.bytes();
+    check_size(sections.bytes())?;
+    let mut response = Response::new(R::default());
+    response.extensions_mut().insert(LargeMessage(sections));
+    Ok(response)
+}
+
+pub fn check_size(bytes: usize) -> Result<(), Status> {
     if bytes > MAX_MESSAGE_BYTES {
         return Err(Status::resource_exhausted(format!(
             "grpc: trying to send message larger than max ({bytes} vs. {MAX_MESSAGE_BYTES})"
         )));
     }
-    let mut response = Response::new(R::default());
-    response.extensions_mut().insert(LargeMessage(sections));
-    Ok(response)
+    Ok(())
 }
 
 /// If the extensions hold a large message, replaces the body with one that encodes it incrementally.
