@@ -137,6 +137,19 @@ impl Api {
     }
 }
 
+/// Returns the path of a namespaced object or list, such as `etcdclusters/sample` or `pods`.
+pub fn object_path(namespace: &str, object: &str) -> String {
+    let group = match object.split(['/', '?']).next().unwrap_or_default() {
+        plural if plural.starts_with("etcd") => "apis/quorate.io/v1alpha1",
+        "deployments" => "apis/apps/v1",
+        "endpointslices" => "apis/discovery.k8s.io/v1",
+        "jobs" => "apis/batch/v1",
+        "poddisruptionbudgets" => "apis/policy/v1",
+        _ => "api/v1",
+    };
+    format!("/{group}/namespaces/{namespace}/{object}")
+}
+
 /// Returns the path that reads `object`, or a later version of it, from the API server's cache. Returns `None` for a
 /// list, which comes from the cache anyway.
 fn cached_path(path: &str, object: &Value) -> Option<String> {

@@ -1,6 +1,7 @@
 //! A Kubernetes cluster with the operator. The operator runs in pods, as in production, or as a local process that a
-//! test can kill at any time.
+//! test can kill at any time. Several such processes can share a Kubernetes cluster if each watches one namespace.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,11 +12,12 @@ use serde_json::{Value, json};
 
 use tokio::task::JoinHandle;
 
-use super::api::{Api, is_true};
+use super::api::{Api, is_true, object_path};
 use super::network::host;
 use super::{Datastore, Image, Kubernetes, NetnsRuntime};
 use crate::Error;
 use crate::binaries::{self, Flavour};
+use crate::client::ctl::Output;
 use crate::history::Dialer;
 use crate::process::Process;
 use crate::resource_usage::ResourceUsage;
@@ -23,7 +25,7 @@ use crate::wait::{self, Check};
 
 /// Timeout for adding or removing members on a busy machine.
 pub const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
-const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters";
+const DEFAULT_NAMESPACE: &str = "default";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const SECRET_RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -37,22 +39,22 @@ impl Drop for AbortOnDrop {
 }
 
 /// Returns mTLS connection options from the current client Secret.
-async fn options(api: &Api, name: &str) -> Result<ConnectOptions, Error> {
-    let secret =
-        api.expect(Method::GET, &format!("/api/v1/namespaces/default/secrets/{name}-client-tls"), None).await?;
+async fn options(api: &Api, namespace: &str, name: &str) -> Result<ConnectOptions, Error> {
+    let secret = api.expect(Method::GET, &object_path(namespace, &format!("secrets/{name}-client-tls")), None).await?;
     let file = |key: &str| STANDARD.decode(secret["data"][key].as_str().unwrap_or_default()).unwrap_or_default();
     let tls = TlsOptions::new()
         .ca_certificate(Certificate::from_pem(file("ca.crt")))
         .identity(Identity::from_pem(file("tls.crt"), file("tls.key")))
-        .domain_name(format!("{name}-client.default.svc"));
+        .domain_name(format!("{name}-client.{namespace}.svc"));
     Ok(ConnectOptions::new().with_connect_timeout(REQUEST_TIMEOUT).with_timeout(REQUEST_TIMEOUT).with_tls(tls))
 }
 
-/// The operator and its Kubernetes cluster. The methods refer to EtcdClusters in the namespace `default`.
+/// The operator and its Kubernetes cluster. The methods refer to objects in `namespace`.
 pub struct OperatorEnv {
     // Declared first, so that the operator is killed before the Kubernetes cluster.
     operator: OperatorMode,
-    pub kubernetes: Kubernetes,
+    pub kubernetes: Arc<Kubernetes>,
+    pub namespace: &'static str,
     image: Image,
 }
 
@@ -79,7 +81,12 @@ impl OperatorEnv {
         let install = ["install", "quorate-operator", &chart, "--namespace=quorate-system", "--create-namespace"];
         let values = [&format!("--set=memberImage={member}"), "--wait", "--timeout=3m"];
         kubernetes.helm(&[&install[..], &values].concat()).await?.success()?;
-        Ok(OperatorEnv { operator: OperatorMode::Pods, kubernetes, image })
+        Ok(OperatorEnv {
+            operator: OperatorMode::Pods,
+            kubernetes: Arc::new(kubernetes),
+            namespace: DEFAULT_NAMESPACE,
+            image,
+        })
     }
 
     /// Starts a Kubernetes cluster with this number of nodes, and the operator as a process.
@@ -89,16 +96,14 @@ impl OperatorEnv {
 
     /// Does the same as [`OperatorEnv::start`], and loads additional images onto the nodes.
     pub async fn with_images(nodes: usize, images: &[Image]) -> Result<OperatorEnv, Error> {
-        let image = Image::server(Flavour::under_test());
-        let builder = Kubernetes::builder().nodes(nodes).image(image).image(Image::Operator);
-        let kubernetes = images.iter().fold(builder, |builder, image| builder.image(*image)).start().await?;
-        let dir = binaries::repository().join("crds").display().to_string();
-        kubernetes.kubectl(&["apply", "--server-side", "--filename", &dir]).await?.success()?;
-        for kind in ["etcdclusters", "etcdmembers", "etcdbackups", "etcdbackupschedules", "etcdrestores"] {
-            let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{kind}.quorate.io");
-            kubernetes.api().until(kind, CONVERGE_TIMEOUT, &path, |crd| is_true(crd, "Established")).await?;
-        }
-        let mut operated = OperatorEnv { operator: OperatorMode::Process(None), kubernetes, image };
+        OperatorEnv::in_namespace(&start_kubernetes(nodes, images).await?, DEFAULT_NAMESPACE)
+    }
+
+    /// Starts an operator process for an existing namespace. The operator of `default` watches all namespaces, so it
+    /// must be the only one.
+    pub fn in_namespace(kubernetes: &Arc<Kubernetes>, namespace: &'static str) -> Result<OperatorEnv, Error> {
+        let (kubernetes, image) = (Arc::clone(kubernetes), Image::server(Flavour::under_test()));
+        let mut operated = OperatorEnv { operator: OperatorMode::Process(None), kubernetes, namespace, image };
         operated.launch()?;
         Ok(operated)
     }
@@ -113,7 +118,11 @@ impl OperatorEnv {
         let OperatorMode::Process(operator) = &mut self.operator else { return Ok(()) };
         let mut command = self.kubernetes.command(&binaries::operator()?);
         command.args(["run", "--image", image, "--worker-image", &Image::Operator.name()]);
-        let log = self.kubernetes.dir().join("logs/operator.log");
+        if self.namespace != DEFAULT_NAMESPACE {
+            // The operators share a network, so they can't all use the default port.
+            command.args(["--namespace", self.namespace, "--listen-address=127.0.0.1:0"]);
+        }
+        let log = self.kubernetes.dir().join(format!("logs/operator-{}.log", self.namespace));
         *operator = Some(Process::start("operator", command, &log)?);
         Ok(())
     }
@@ -138,6 +147,35 @@ impl OperatorEnv {
         }
     }
 
+    /// Kills the operator and deletes the namespace's pods, so that they take no CPU time from other tests. The
+    /// namespace stays, because its deletion is slow and waits for the operator's finalizers.
+    pub async fn stop(mut self) -> Result<(), Error> {
+        self.kill().await?;
+        let delete = ["delete", "deployments,replicasets,jobs,pods", "--all", "--now", "--wait=false"];
+        self.kubectl(&delete).await?.success().map(drop)
+    }
+
+    /// Returns the Kubernetes cluster for fault injection, or `None` if it is shared.
+    pub fn kubernetes_mut(&mut self) -> Option<&mut Kubernetes> {
+        Arc::get_mut(&mut self.kubernetes)
+    }
+
+    /// Returns the API path of an object or list, such as `etcdclusters/sample` or `pods`.
+    pub fn path(&self, object: &str) -> String {
+        object_path(self.namespace, object)
+    }
+
+    /// Like [`Kubernetes::kubectl`], but in the namespace.
+    pub async fn kubectl(&self, arguments: &[&str]) -> Result<Output, Error> {
+        self.kubernetes.kubectl(&[&["--namespace", self.namespace][..], arguments].concat()).await
+    }
+
+    /// Like [`Kubernetes::apply`], but in the namespace.
+    pub async fn apply(&self, manifest: &str) -> Result<String, Error> {
+        let arguments = ["apply", "--namespace", self.namespace, "--server-side", "--force-conflicts", "--filename=-"];
+        self.kubernetes.kubectl_with_input(&arguments, manifest).await?.success()
+    }
+
     /// Returns the CPU time and memory that the operator's process has used.
     pub fn resource_usage(&self) -> Result<ResourceUsage, Error> {
         match &self.operator {
@@ -147,13 +185,17 @@ impl OperatorEnv {
     }
 
     pub async fn cluster(&self, name: &str) -> Result<Value, Error> {
-        self.kubernetes.api().expect(Method::GET, &format!("{CLUSTERS}/{name}"), None).await
+        self.kubernetes.api().expect(Method::GET, &self.path(&format!("etcdclusters/{name}")), None).await
     }
 
     /// Changes the cluster's spec with a merge patch.
     pub async fn patch_spec(&self, name: &str, spec: Value) -> Result<(), Error> {
         let body = json!({"spec": spec});
-        self.kubernetes.api().expect(Method::PATCH, &format!("{CLUSTERS}/{name}"), Some(&body)).await.map(drop)
+        self.kubernetes
+            .api()
+            .expect(Method::PATCH, &self.path(&format!("etcdclusters/{name}")), Some(&body))
+            .await
+            .map(drop)
     }
 
     /// Waits until the cluster's status describes the current spec and `predicate` accepts it.
@@ -169,7 +211,7 @@ impl OperatorEnv {
         timeout: Duration,
         predicate: impl Fn(&Value) -> bool,
     ) -> Result<Value, Error> {
-        let path = format!("{CLUSTERS}/{name}");
+        let path = self.path(&format!("etcdclusters/{name}"));
         let predicate = |cluster: &Value| {
             let status = &cluster["status"];
             status["observedGeneration"] == cluster["metadata"]["generation"] && predicate(status)
@@ -198,7 +240,7 @@ impl OperatorEnv {
     /// Returns an mTLS dialer for the client Service, for use in the control plane's network.
     pub async fn dial(&self, name: &str) -> Result<Dialer, Error> {
         let endpoint = format!("https://{}", self.address(name).await?);
-        Ok(Dialer::new(vec![endpoint], options(self.kubernetes.api(), name).await?))
+        Ok(Dialer::new(vec![endpoint], options(self.kubernetes.api(), self.namespace, name).await?))
     }
 
     /// Returns a plaintext dialer for the client Service.
@@ -208,7 +250,7 @@ impl OperatorEnv {
 
     /// Returns the address of the client Service.
     async fn address(&self, name: &str) -> Result<String, Error> {
-        let service = format!("/api/v1/namespaces/default/services/{name}-client");
+        let service = self.path(&format!("services/{name}-client"));
         let service = self.kubernetes.api().expect(Method::GET, &service, None).await?;
         Ok(format!("{}:2379", host(service["spec"]["clusterIP"].as_str().unwrap_or_default())))
     }
@@ -218,11 +260,12 @@ impl OperatorEnv {
     pub async fn dial_with_reload(&self, name: &str) -> Result<(Dialer, AbortOnDrop), Error> {
         let dial = self.dial(name).await?;
         let (api, name, followed) = (self.kubernetes.api().clone(), name.to_owned(), dial.clone());
+        let namespace = self.namespace;
         let task = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(SECRET_RELOAD_INTERVAL).await;
                 // If the API server doesn't respond, clients keep the options that were read before.
-                if let Ok(options) = options(&api, &name).await {
+                if let Ok(options) = options(&api, namespace, &name).await {
                     followed.set_options(options);
                 }
             }
@@ -243,4 +286,19 @@ impl OperatorEnv {
         })
         .await
     }
+}
+
+/// Starts a Kubernetes cluster with the CRDs, but no operator. Its nodes have the images of the server and the
+/// operator, and `images`.
+pub async fn start_kubernetes(nodes: usize, images: &[Image]) -> Result<Arc<Kubernetes>, Error> {
+    let image = Image::server(Flavour::under_test());
+    let builder = Kubernetes::builder().nodes(nodes).image(image).image(Image::Operator);
+    let kubernetes = images.iter().fold(builder, |builder, image| builder.image(*image)).start().await?;
+    let dir = binaries::repository().join("crds").display().to_string();
+    kubernetes.kubectl(&["apply", "--server-side", "--filename", &dir]).await?.success()?;
+    for kind in ["etcdclusters", "etcdmembers", "etcdbackups", "etcdbackupschedules", "etcdrestores"] {
+        let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{kind}.quorate.io");
+        kubernetes.api().until(kind, CONVERGE_TIMEOUT, &path, |crd| is_true(crd, "Established")).await?;
+    }
+    Ok(Arc::new(kubernetes))
 }

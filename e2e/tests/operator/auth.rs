@@ -16,9 +16,6 @@ use serde_json::{Value, json};
 use crate::support::etcdctl;
 use crate::support::namespace::{Namespace, condition_fields, is_current, items, resource, single_member_spec, text};
 
-const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
-const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-const PODS: &str = "/api/v1/namespaces/default/pods";
 const CLUSTER: &str = "etcdclusters/sample";
 
 fn cluster(name: &str, more: Value) -> Value {
@@ -30,7 +27,7 @@ fn role(prefix: &str) -> Value {
 }
 
 async fn apply(env: &OperatorEnv, object: &Value) {
-    env.kubernetes.apply(&object.to_string()).await.unwrap();
+    env.apply(&object.to_string()).await.unwrap();
 }
 
 async fn set_password(env: &OperatorEnv, secret: &str, password: &str) {
@@ -39,7 +36,7 @@ async fn set_password(env: &OperatorEnv, secret: &str, password: &str) {
 }
 
 async fn secret(env: &OperatorEnv, name: &str, key: &str) -> Vec<u8> {
-    let secret = env.kubernetes.api().expect(Method::GET, &format!("{SECRETS}/{name}"), None).await.unwrap();
+    let secret = env.kubernetes.api().expect(Method::GET, &env.path(&format!("secrets/{name}")), None).await.unwrap();
     STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()
 }
 
@@ -49,7 +46,7 @@ async fn until_auth(env: &mut OperatorEnv, name: &str, reason: &str) -> Value {
 
 /// Creates a client certificate for this user with the cluster's own CA, as docs/operator/auth.md describes.
 async fn certificate(env: &OperatorEnv, cluster: &str, user: &str) -> (PathBuf, PathBuf) {
-    let file = |kind: &str| env.kubernetes.dir().join(format!("{cluster}-{user}.{kind}"));
+    let file = |kind: &str| env.kubernetes.dir().join(format!("{}.{cluster}-{user}.{kind}", env.namespace));
     for (key, kind) in [("tls.crt", "ca.crt"), ("tls.key", "ca.key")] {
         std::fs::write(file(kind), secret(env, &format!("{cluster}-ca"), key).await).unwrap();
     }
@@ -73,8 +70,8 @@ async fn certificate(env: &OperatorEnv, cluster: &str, user: &str) -> (PathBuf, 
 /// Runs etcdctl with a certificate for this user.
 async fn as_user(env: &OperatorEnv, cluster: &str, user: &str, arguments: &[&str]) -> Output {
     let (cert, key) = certificate(env, cluster, user).await;
-    let ca = env.kubernetes.dir().join(format!("{cluster}-{user}.ca.crt"));
-    let mut etcdctl = crate::support::etcdctl::at_service(&env.kubernetes, cluster, "default");
+    let ca = env.kubernetes.dir().join(format!("{}.{cluster}-{user}.ca.crt", env.namespace));
+    let mut etcdctl = crate::support::etcdctl::at_service(&env.kubernetes, cluster, env.namespace);
     for (flag, file) in [("cacert", ca), ("cert", cert), ("key", key)] {
         etcdctl = etcdctl.argument(format!("--{flag}={}", file.display()));
     }
@@ -106,6 +103,7 @@ async fn until(env: &OperatorEnv, cluster: &str, user: &str, arguments: &[&str],
 /// Runs the kubectl plugin's commands that must authenticate.
 async fn plugin_acts_as_root(env: &OperatorEnv, cluster: &Value) {
     let plugin = env.kubernetes.plugin(&env.kubernetes.kubeconfig()).unwrap();
+    let plugin = plugin.argument("--namespace").argument(env.namespace);
     plugin.run_with_input(&["ctl", "sample", "put", "piped"], "value").await.unwrap().success().unwrap();
     assert_eq!(plugin.run(&["ctl", "sample", "get", "piped"]).await.unwrap().success().unwrap(), "piped\nvalue\n");
     let limited = plugin.run(&["ctl", "sample", "--user=app:one", "get", "piped"]).await.unwrap();
@@ -116,90 +114,85 @@ async fn plugin_acts_as_root(env: &OperatorEnv, cluster: &Value) {
     assert!(output.starts_with(&format!("{transferee} leads")), "{output}");
 }
 
-#[tokio::test]
-async fn clients_get_exactly_their_declared_permissions() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
-    set_password(&env, "app-password", "one").await;
+pub async fn clients_get_exactly_their_declared_permissions(env: &mut OperatorEnv) {
+    set_password(env, "app-password", "one").await;
     let by_password = json!({"name": "app", "passwordSecret": {"name": "app-password"}, "roles": ["app"]});
     let by_certificate = json!({"name": "robot", "roles": ["app"]});
     let late = json!({"name": "late", "passwordSecret": {"name": "late-password"}, "roles": ["app"]});
     let users = json!([by_password, by_certificate, late]);
-    apply(&env, &cluster("sample", json!({"auth": {"enabled": true, "roles": role("app/"), "users": users}}))).await;
+    apply(env, &cluster("sample", json!({"auth": {"enabled": true, "roles": role("app/"), "users": users}}))).await;
 
     // The password Secret of the user `late` is missing. This must not block the other users.
     env.wait_running("sample", 1).await.unwrap();
-    let waiting = until_auth(&mut env, "sample", "PasswordMissing").await;
+    let waiting = until_auth(env, "sample", "PasswordMissing").await;
     let (auth_status, _, words) = condition_fields(&waiting["status"], "AuthReady");
     assert!(auth_status == "False" && words.contains("there is no Secret late-password"), "{words}");
-    assert_allowed(&env, "sample", "robot", &["put", "app/a", "1"]).await;
-    assert_denied(&env, "sample", "late", &["get", "app/a"], "permission denied").await;
-    set_password(&env, "late-password", "later").await;
-    let ready = until_auth(&mut env, "sample", "AuthAsDeclared").await;
+    assert_allowed(env, "sample", "robot", &["put", "app/a", "1"]).await;
+    assert_denied(env, "sample", "late", &["get", "app/a"], "permission denied").await;
+    set_password(env, "late-password", "later").await;
+    let ready = until_auth(env, "sample", "AuthAsDeclared").await;
 
     // Each user is authenticated and has only its own permissions.
-    assert_denied(&env, "sample", "outsider", &["get", "app/a"], "permission denied").await;
-    assert_denied(&env, "sample", "robot", &["put", "other", "1"], "permission denied").await;
-    assert_denied(&env, "sample", "robot", &["put", "shared", "1"], "permission denied").await;
-    assert_allowed(&env, "sample", "robot", &["get", "shared"]).await;
-    assert_allowed(&env, "sample", "outsider", &["--user=app:one", "put", "app/b", "2"]).await;
-    assert_denied(&env, "sample", "outsider", &["--user=app:two", "get", "app/b"], "authentication failed").await;
-    assert_allowed(&env, "sample", "outsider", &["--user=late:later", "get", "app/a"]).await;
+    assert_denied(env, "sample", "outsider", &["get", "app/a"], "permission denied").await;
+    assert_denied(env, "sample", "robot", &["put", "other", "1"], "permission denied").await;
+    assert_denied(env, "sample", "robot", &["put", "shared", "1"], "permission denied").await;
+    assert_allowed(env, "sample", "robot", &["get", "shared"]).await;
+    assert_allowed(env, "sample", "outsider", &["--user=app:one", "put", "app/b", "2"]).await;
+    assert_denied(env, "sample", "outsider", &["--user=app:two", "get", "app/b"], "authentication failed").await;
+    assert_allowed(env, "sample", "outsider", &["--user=late:later", "get", "app/a"]).await;
     assert_eq!(ready["status"]["auth"]["rootSecret"], "sample-root", "{ready:#}");
-    let root = String::from_utf8(secret(&env, "sample-root", "password").await).unwrap();
-    assert_allowed(&env, "sample", "outsider", &[&format!("--user=root:{root}"), "put", "other", "1"]).await;
+    let root = String::from_utf8(secret(env, "sample-root", "password").await).unwrap();
+    assert_allowed(env, "sample", "outsider", &[&format!("--user=root:{root}"), "put", "other", "1"]).await;
 
     // Scaling and leader failover must still work with authentication enabled.
     env.patch_spec("sample", json!({"replicas": 3})).await.unwrap();
     let grown = env.wait_running("sample", 3).await.unwrap();
     let leader = grown["status"]["leader"].as_str().unwrap();
-    env.kubernetes.api().expect(Method::DELETE, &format!("{PODS}/{leader}"), None).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &env.path(&format!("pods/{leader}")), None).await.unwrap();
     let is_led = |status: &Value| status["leader"].as_str().is_some_and(|name| name != leader);
     env.until("sample", "another leader", is_led).await.unwrap();
     let healthy = env.wait_running("sample", 3).await.unwrap();
-    plugin_acts_as_root(&env, &healthy).await;
-    assert!(assert_allowed(&env, "sample", "robot", &["get", "app/", "--prefix"]).await.contains("app/b"));
+    plugin_acts_as_root(env, &healthy).await;
+    assert!(assert_allowed(env, "sample", "robot", &["get", "app/", "--prefix"]).await.contains("app/b"));
 
     // Changes of passwords, roles and users take effect.
-    set_password(&env, "app-password", "two").await;
-    until(&env, "sample", "outsider", &["--user=app:two", "get", "app/b"], |output| output.code == 0).await;
-    assert_denied(&env, "sample", "outsider", &["--user=app:one", "get", "app/b"], "authentication failed").await;
+    set_password(env, "app-password", "two").await;
+    until(env, "sample", "outsider", &["--user=app:two", "get", "app/b"], |output| output.code == 0).await;
+    assert_denied(env, "sample", "outsider", &["--user=app:one", "get", "app/b"], "authentication failed").await;
     env.patch_spec("sample", json!({"auth": {"roles": role("app/a"), "users": [by_password, by_certificate]}}))
         .await
         .unwrap();
     let denied = |output: &Output| output.stderr.contains("permission denied");
-    until(&env, "sample", "robot", &["get", "app/b"], denied).await;
-    assert_allowed(&env, "sample", "robot", &["put", "app/a", "3"]).await;
-    until_auth(&mut env, "sample", "AuthAsDeclared").await;
-    assert_denied(&env, "sample", "late", &["get", "app/a"], "permission denied").await;
+    until(env, "sample", "robot", &["get", "app/b"], denied).await;
+    assert_allowed(env, "sample", "robot", &["put", "app/a", "3"]).await;
+    until_auth(env, "sample", "AuthAsDeclared").await;
+    assert_denied(env, "sample", "late", &["get", "app/a"], "permission denied").await;
 
     // The operator reverts manual changes to declared settings, but keeps users that were added manually.
-    let by_hand = async |arguments: &[&str]| etcdctl::etcdctl(&env.kubernetes, "sample", "default", arguments).await;
+    let by_hand = async |arguments: &[&str]| etcdctl::etcdctl_in(env, "sample", arguments).await;
     by_hand(&["user", "add", "mine", "--no-password"]).await;
     by_hand(&["auth", "disable"]).await;
-    until(&env, "sample", "outsider", &["get", "app/a"], |output| output.stderr.contains("permission denied")).await;
+    until(env, "sample", "outsider", &["get", "app/a"], |output| output.stderr.contains("permission denied")).await;
     assert!(by_hand(&["user", "list"]).await.contains("mine"));
 
     // Authentication can be disabled through the spec.
     env.patch_spec("sample", json!({"auth": {"enabled": false}})).await.unwrap();
-    until_auth(&mut env, "sample", "AuthOff").await;
-    assert_allowed(&env, "sample", "outsider", &["get", "app/b"]).await;
+    until_auth(env, "sample", "AuthOff").await;
+    assert_allowed(env, "sample", "outsider", &["get", "app/b"]).await;
 }
 
-#[tokio::test]
-async fn restore_keeps_users_and_secrets_override_their_passwords() {
-    let mut env = OperatorEnv::with_images(1, &bucket::IMAGES).await.unwrap();
-    env.kubernetes.apply(bucket::MANIFEST).await.unwrap();
-    set_password(&env, "app-password", "one").await;
+pub async fn restore_keeps_users_and_secrets_override_their_passwords(env: &mut OperatorEnv) {
+    set_password(env, "app-password", "one").await;
     let user = json!({"name": "app", "passwordSecret": {"name": "app-password"}, "roles": ["app"]});
     let declared = json!({"enabled": true, "roles": role("app/"), "users": [user]});
-    apply(&env, &cluster("sample", json!({"auth": declared}))).await;
+    apply(env, &cluster("sample", json!({"auth": declared}))).await;
     env.wait_running("sample", 1).await.unwrap();
-    until_auth(&mut env, "sample", "AuthAsDeclared").await;
-    assert_allowed(&env, "sample", "outsider", &["--user=app:one", "put", "app/a", "1"]).await;
+    until_auth(env, "sample", "AuthAsDeclared").await;
+    assert_allowed(env, "sample", "outsider", &["--user=app:one", "put", "app/a", "1"]).await;
     let backup = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup", "metadata": {"name": "good"},
         "spec": {"clusterName": "sample", "store": bucket::store(), "retries": 0}});
-    apply(&env, &backup).await;
-    let path = format!("{API}/etcdbackups/good");
+    apply(env, &backup).await;
+    let path = env.path("etcdbackups/good");
     let is_over = |backup: &Value| ["Completed", "Failed"].map(Value::from).contains(&backup["status"]["phase"]);
     let good = env.kubernetes.api().until("a backup", CONVERGE_TIMEOUT, &path, is_over).await.unwrap();
     assert_eq!(good["status"]["phase"], "Completed", "{good:#}");
@@ -207,19 +200,19 @@ async fn restore_keeps_users_and_secrets_override_their_passwords() {
     // The restored data has authentication enabled, although the spec doesn't declare it. The operator must be able to
     // manage the members anyway.
     let restored = cluster("again", json!({"bootstrap": {"restore": {"backupName": "good"}}}));
-    apply(&env, &restored).await;
+    apply(env, &restored).await;
     env.wait_running("again", 1).await.unwrap();
-    assert_denied(&env, "again", "outsider", &["get", "app/a"], "permission denied").await;
-    assert!(assert_allowed(&env, "again", "outsider", &["--user=app:one", "get", "app/a"]).await.contains('1'));
+    assert_denied(env, "again", "outsider", &["get", "app/a"], "permission denied").await;
+    assert!(assert_allowed(env, "again", "outsider", &["--user=app:one", "get", "app/a"]).await.contains('1'));
 
     // When users are declared, the passwords in the Secrets replace those from the backup.
-    set_password(&env, "app-password", "two").await;
+    set_password(env, "app-password", "two").await;
     env.patch_spec("again", json!({"auth": declared})).await.unwrap();
-    until_auth(&mut env, "again", "AuthAsDeclared").await;
-    assert!(assert_allowed(&env, "again", "outsider", &["--user=app:two", "get", "app/a"]).await.contains('1'));
-    assert_denied(&env, "again", "outsider", &["--user=app:one", "get", "app/a"], "authentication failed").await;
-    let root = String::from_utf8(secret(&env, "again-root", "password").await).unwrap();
-    assert_allowed(&env, "again", "outsider", &[&format!("--user=root:{root}"), "user", "list"]).await;
+    until_auth(env, "again", "AuthAsDeclared").await;
+    assert!(assert_allowed(env, "again", "outsider", &["--user=app:two", "get", "app/a"]).await.contains('1'));
+    assert_denied(env, "again", "outsider", &["--user=app:one", "get", "app/a"], "authentication failed").await;
+    let root = String::from_utf8(secret(env, "again-root", "password").await).unwrap();
+    assert_allowed(env, "again", "outsider", &[&format!("--user=root:{root}"), "user", "list"]).await;
 }
 
 /// Checks that the operator can manage a cluster without client TLS after a user has enabled authentication by hand.

@@ -31,21 +31,22 @@ async fn tenant_kubectl(kubernetes: &Kubernetes, arguments: &[&str]) -> Result<S
 }
 
 /// Writes the client Secret's files to `dir`, which stands in for the documented mount path.
-async fn write_client_certs(kubernetes: &Kubernetes, dir: &Path) {
-    let secret = "/api/v1/namespaces/default/secrets/tenant-client-tls";
-    let secret = kubernetes.api().expect(Method::GET, secret, None).await.unwrap();
+async fn write_client_certs(env: &OperatorEnv, dir: &Path) {
+    let secret = env.path("secrets/tenant-client-tls");
+    let secret = env.kubernetes.api().expect(Method::GET, &secret, None).await.unwrap();
     for file in ["ca.crt", "tls.crt", "tls.key"] {
         let bytes = STANDARD.decode(secret["data"][file].as_str().unwrap()).unwrap();
         std::fs::write(dir.join(file), bytes).unwrap();
     }
 }
 
-fn start(kubernetes: &Kubernetes, page: &str, dir: &Path) -> Process {
+fn start(env: &OperatorEnv, page: &str, dir: &Path) -> Process {
     let args = block(page, "--etcd-servers=");
     let flags =
         args.lines().filter_map(|line| line.trim().strip_prefix("- ")).filter(|line| line.starts_with("--etcd-"));
     let here = |flag: &str| {
-        flag.replace(".tenants.svc", ".default.svc").replace("/etc/kubernetes/etcd", &dir.display().to_string())
+        flag.replace(".tenants.svc", &format!(".{}.svc", env.namespace))
+            .replace("/etc/kubernetes/etcd", &dir.display().to_string())
     };
     let flags: Vec<String> = flags.map(here).collect();
     assert_eq!(flags.len(), 4, "{flags:?}");
@@ -53,7 +54,7 @@ fn start(kubernetes: &Kubernetes, page: &str, dir: &Path) -> Process {
     api_server::generate_key(&key).unwrap();
     let tokens = dir.join("tokens.csv");
     std::fs::write(&tokens, format!("{TOKEN},admin,admin,system:masters\n")).unwrap();
-    let mut command = kubernetes.command(&tool("kube-apiserver").unwrap());
+    let mut command = env.kubernetes.command(&tool("kube-apiserver").unwrap());
     command.args(flags);
     command.args([
         "--bind-address=127.0.0.1",
@@ -68,23 +69,21 @@ fn start(kubernetes: &Kubernetes, page: &str, dir: &Path) -> Process {
         "--authorization-mode=RBAC",
         "--disable-admission-plugins=ServiceAccount",
     ]);
-    Process::start("the tenant's kube-apiserver", command, &kubernetes.dir().join("logs/tenant.log")).unwrap()
+    Process::start("the tenant's kube-apiserver", command, &env.kubernetes.dir().join("logs/tenant.log")).unwrap()
 }
 
-#[tokio::test]
-async fn kube_apiserver_on_etcdcluster_survives_leader_loss() {
+pub async fn kube_apiserver_on_etcdcluster_survives_leader_loss(env: &mut OperatorEnv) {
     let page = std::fs::read_to_string(repository().join("docs/operator/control-plane.md")).unwrap();
-    let mut env = OperatorEnv::start(1).await.unwrap();
     let manifest = block(&page, "kind: EtcdCluster").replace("spec:\n", "spec:\n  image: {pullPolicy: Never}\n");
-    env.kubernetes.apply(&manifest).await.unwrap();
+    env.apply(&manifest).await.unwrap();
     let cluster = env.wait_running("tenant", 3).await.unwrap();
-    assert_eq!(cluster["status"]["clientEndpoint"], "https://tenant-client.default.svc:2379");
+    assert_eq!(cluster["status"]["clientEndpoint"], format!("https://tenant-client.{}.svc:2379", env.namespace));
     assert_eq!(cluster["status"]["clientSecret"], "tenant-client-tls");
 
     let dir = env.kubernetes.dir().join("tenant");
     std::fs::create_dir(&dir).unwrap();
-    write_client_certs(&env.kubernetes, &dir).await;
-    let mut server = start(&env.kubernetes, &page, &dir);
+    write_client_certs(env, &dir).await;
+    let mut server = start(env, &page, &dir);
     wait::slowly_until("the tenant's API server", READY_TIMEOUT, async || {
         server.check_running()?;
         Ok(match tenant_kubectl(&env.kubernetes, &["get", "--raw", "/readyz"]).await {
@@ -97,7 +96,7 @@ async fn kube_apiserver_on_etcdcluster_survives_leader_loss() {
     tenant_kubectl(&env.kubernetes, &["create", "namespace", "before"]).await.unwrap();
 
     let leader = cluster["status"]["leader"].as_str().unwrap();
-    env.kubernetes.kubectl(&["delete", "pod", leader, "--now"]).await.unwrap().success().unwrap();
+    env.kubectl(&["delete", "pod", leader, "--now"]).await.unwrap().success().unwrap();
     tenant_kubectl(&env.kubernetes, &["create", "namespace", "after"]).await.unwrap();
     env.wait_running("tenant", 3).await.unwrap();
     let names = tenant_kubectl(&env.kubernetes, &["get", "namespaces", "--output", "json"]).await.unwrap();

@@ -13,43 +13,39 @@ use serde_json::{Value, json};
 use crate::THREE;
 use crate::data::velero;
 use crate::install::kstatus::KstatusChecker;
-use crate::support::etcdctl::{self, etcdctl};
+use crate::support::etcdctl::{self, etcdctl_in};
 use crate::support::namespace::Namespace;
 
 const QUOTA: &str = "
 apiVersion: v1
 kind: ResourceQuota
-metadata: {name: few, namespace: default}
+metadata: {name: few}
 spec: {hard: {pods: 1}}
 ";
-const QUOTAS: &str = "/api/v1/namespaces/default/resourcequotas/few";
-const MEMBERS: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdmembers";
-const CLUSTER: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters/sample";
-const PODS: &str = "/api/v1/namespaces/default/pods";
-const PVCS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+const QUOTAS: &str = "resourcequotas/few";
+const CLUSTER: &str = "etcdclusters/sample";
 
 fn mentions(status: &Value, words: &str) -> bool {
     let members = status["members"].as_array().into_iter().flatten().map(|member| &member["message"]);
     members.chain([&status["message"]]).any(|message| message.as_str().is_some_and(|text| text.contains(words)))
 }
 
-#[tokio::test]
-async fn status_reports_quota_and_scheduling_errors_until_fixed() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
+pub async fn status_reports_quota_and_scheduling_errors_until_fixed(env: &mut OperatorEnv) {
     let quota_is_known = |quota: &Value| quota["status"]["hard"]["pods"] == "1";
-    env.kubernetes.apply(QUOTA).await.unwrap();
-    env.kubernetes.api().until("the quota", CONVERGE_TIMEOUT, QUOTAS, quota_is_known).await.unwrap();
+    env.apply(QUOTA).await.unwrap();
+    env.kubernetes.api().until("the quota", CONVERGE_TIMEOUT, &env.path(QUOTAS), quota_is_known).await.unwrap();
     let manifest = THREE.replace("  storage:", "  etcd: {quotaBackendBytes: 16777216}\n  storage:");
-    env.kubernetes.apply(&manifest).await.unwrap();
+    env.apply(&manifest).await.unwrap();
     env.until("sample", "a message about the quota", |status| mentions(status, "exceeded quota")).await.unwrap();
-    env.kubernetes.api().expect(Method::DELETE, QUOTAS, None).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &env.path(QUOTAS), None).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
 
     env.patch_spec("sample", json!({"podTemplate": {"nodeSelector": {"disk": "fast"}}})).await.unwrap();
     let stops = |status: &Value| mentions(status, "Unschedulable") && status["ready"] == "2/3";
     env.until("sample", "a message about the selector", stops).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
-    env.kubernetes.kubectl(&["label", "node", "node-1", "disk=fast"]).await.unwrap().success().unwrap();
+    assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
+    // The node is shared, so no other scenario may use this label.
+    env.kubectl(&["label", "node", "node-1", "disk=fast"]).await.unwrap().success().unwrap();
     env.wait_running("sample", 3).await.unwrap();
 
     env.patch_spec("sample", json!({"podTemplate": {"priorityClassName": "none-such"}})).await.unwrap();
@@ -77,16 +73,14 @@ async fn status_reports_quota_and_scheduling_errors_until_fixed() {
         .unwrap();
     env.patch_spec("sample", json!({"etcd": {"quotaBackendBytes": 1 << 28}})).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
+    assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
 }
 
 /// Overwrites four 1 MiB values until old revisions exceed the backend quota.
-#[tokio::test]
-async fn auto_maintenance_compacts_and_clears_nospace_alarm() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
+pub async fn auto_maintenance_compacts_and_clears_nospace_alarm(env: &mut OperatorEnv) {
     let spec = "  replicas: 1\n  etcd: {quotaBackendBytes: 16777216}\n  maintenance: {auto: All}\n  storage:";
     let manifest = THREE.replace("  storage:", spec);
-    env.kubernetes.apply(&manifest).await.unwrap();
+    env.apply(&manifest).await.unwrap();
     env.wait_running("sample", 1).await.unwrap();
     let dial = env.dial("sample").await.unwrap();
     let writes = async move {
@@ -101,11 +95,12 @@ async fn auto_maintenance_compacts_and_clears_nospace_alarm() {
         }
     };
     let full = tokio::time::timeout(CONVERGE_TIMEOUT, writes);
-    env.netns_runtime().unwrap().run(full).await.unwrap().expect("the database becomes full");
+    let filled = env.netns_runtime().unwrap().run(full).await.unwrap();
+    assert!(filled.is_ok(), "the database didn't become full: {filled:?}");
     let is_compacted =
         |status: &Value| status["phase"] == "Running" && !status["maintenance"]["compactedRevision"].is_null();
     env.until("sample", "free space in the database", is_compacted).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
+    assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
 }
 
 /// Writes a megabyte through a new connection.
@@ -115,11 +110,8 @@ async fn put(dial: &Dialer, number: u32) -> Result<(), String> {
     put.map(drop).map_err(|error| error.to_string())
 }
 
-#[tokio::test]
-async fn full_volume_is_reported_while_other_members_serve() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
+pub async fn full_volume_is_reported_while_other_members_serve(env: &mut OperatorEnv) {
     let shell = Image::Debug.name();
-    env.kubernetes.load(Image::Debug).await.unwrap();
     let manifest = json!({
         "apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster", "metadata": {"name": "sample"},
         "spec": {
@@ -131,13 +123,13 @@ async fn full_volume_is_reported_while_other_members_serve() {
             }]},
         },
     });
-    env.kubernetes.apply(&manifest.to_string()).await.unwrap();
+    env.apply(&manifest.to_string()).await.unwrap();
     let cluster = env.wait_running("sample", 3).await.unwrap();
     let members = cluster["status"]["members"].as_array().unwrap();
     let follower = members.iter().find(|member| member["role"] == "Follower").unwrap()["name"].as_str().unwrap();
 
     let fill = ["exec", follower, "-c", "shell", "--", "dd", "if=/dev/zero", "of=/data/filler", "bs=1M"];
-    let filled = env.kubernetes.kubectl(&fill).await.unwrap();
+    let filled = env.kubectl(&fill).await.unwrap();
     assert!(filled.code != 0 && filled.stderr.contains("No space left"), "{filled:?}");
     // The member has preallocated its WAL, so it takes a while until it fails. Clients that were connected to it then
     // use another member.
@@ -153,9 +145,9 @@ async fn full_volume_is_reported_while_other_members_serve() {
     let puts = tokio::time::timeout(CONVERGE_TIMEOUT, puts);
     env.netns_runtime().unwrap().run(puts).await.unwrap().unwrap();
     env.until("sample", "a message about the volume", |status| mentions(status, "No space left")).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
+    assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
     let free = ["exec", follower, "-c", "shell", "--", "rm", "/data/filler"];
-    env.kubernetes.kubectl(&free).await.unwrap().success().unwrap();
+    env.kubectl(&free).await.unwrap().success().unwrap();
     let cluster = env.wait_running("sample", 3).await.unwrap();
     let members = cluster["status"]["members"].as_array().unwrap();
     assert!(members.iter().any(|member| member["name"] == follower), "{follower} kept its volume");
@@ -164,65 +156,58 @@ async fn full_volume_is_reported_while_other_members_serve() {
 #[tokio::test]
 async fn scaling_completes_despite_api_server_restarts() {
     let mut env = OperatorEnv::start(1).await.unwrap();
-    env.kubernetes.apply(THREE).await.unwrap();
+    env.apply(THREE).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
     for replicas in [5, 3] {
         env.patch_spec("sample", json!({"replicas": replicas})).await.unwrap();
         for _ in 0..2 {
             tokio::time::sleep(Duration::from_millis(rand::random_range(500..4000))).await;
             let downtime = Duration::from_millis(rand::random_range(100..5000));
-            env.kubernetes.interrupt_api_server(downtime).await.unwrap();
+            env.kubernetes_mut().unwrap().interrupt_api_server(downtime).await.unwrap();
         }
         env.wait_running("sample", replicas).await.unwrap();
     }
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
+    assert_eq!(etcdctl_in(&env, "sample", &["put", "k", "v"]).await, "OK\n");
 }
 
-#[tokio::test]
-async fn deleted_objects_are_recreated_or_reported() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
-    let kstatus = KstatusChecker::start(&env.kubernetes);
-    env.kubernetes.apply(THREE).await.unwrap();
+pub async fn deleted_objects_are_recreated_or_reported(env: &mut OperatorEnv) {
+    let kstatus = KstatusChecker::in_namespace(env);
+    env.apply(THREE).await.unwrap();
     let cluster = env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["put", "greeting", "hello"]).await, "OK\n");
+    assert_eq!(etcdctl_in(env, "sample", &["put", "greeting", "hello"]).await, "OK\n");
 
     // Deletes an EtcdMember. The member is still in etcd's list, and only a user may decide to remove it there.
     let members = cluster["status"]["members"].as_array().unwrap();
     let follower = members.iter().find(|member| member["role"] == "Follower").unwrap();
     let (name, id) = (follower["name"].as_str().unwrap(), follower["id"].as_str().unwrap());
-    env.kubernetes.api().expect(Method::DELETE, &format!("{MEMBERS}/{name}"), None).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &env.path(&format!("etcdmembers/{name}")), None).await.unwrap();
     let remedy = format!("etcdctl member remove {id}");
     env.until("sample", "a message about the member", |status| mentions(status, &remedy)).await.unwrap();
     // etcd refuses the removal until all members have been connected for five seconds.
     wait::slowly_until("the removal", CONVERGE_TIMEOUT, async || {
-        let output = etcdctl::run(&env.kubernetes, "sample", "default", &["member", "remove", id]).await;
+        let output = etcdctl::run(&env.kubernetes, "sample", env.namespace, &["member", "remove", id]).await;
         Ok(output.success().map_or_else(|refusal| Check::Pending(refusal.to_string()), |_| Check::Ready(())))
     })
     .await
     .unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
+    assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "greeting\nhello\n");
 
     // Deletes all pods at once. The new pods must use the old PVCs.
-    env.kubernetes
-        .kubectl(&["delete", "pods", "--all", "--grace-period=0", "--force"])
-        .await
-        .unwrap()
-        .success()
-        .unwrap();
+    env.kubectl(&["delete", "pods", "--all", "--grace-period=0", "--force"]).await.unwrap().success().unwrap();
     let is_disrupted = |status: &Value| status["phase"] != "Running";
     env.until("sample", "the loss of all pods", is_disrupted).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
+    assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "greeting\nhello\n");
 
     // Deletes only the cluster and keeps its objects. A new cluster with the same name must adopt them.
-    env.kubernetes.kubectl(&["delete", "etcdcluster", "sample", "--cascade=orphan"]).await.unwrap().success().unwrap();
-    env.kubernetes.apply(THREE).await.unwrap();
+    env.kubectl(&["delete", "etcdcluster", "sample", "--cascade=orphan"]).await.unwrap().success().unwrap();
+    env.apply(THREE).await.unwrap();
     let adopted = env.wait_running("sample", 3).await.unwrap();
     assert_eq!(adopted["status"]["clusterId"], cluster["status"]["clusterId"]);
-    let namespace = Namespace { kubernetes: &env.kubernetes, name: "default" };
+    let namespace = Namespace::of(env);
     velero::until_all_have_owners(namespace).await;
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
+    assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "greeting\nhello\n");
 
     // Deletes the cluster during a change. A new cluster with the same name must start empty, but the old PVCs are
     // kept.
@@ -230,14 +215,18 @@ async fn deleted_objects_are_recreated_or_reported() {
     env.until("sample", "a fourth member", |status| status["members"].as_array().is_some_and(|all| all.len() > 3))
         .await
         .unwrap();
-    env.kubernetes.api().expect(Method::DELETE, CLUSTER, None).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &env.path(CLUSTER), None).await.unwrap();
     let none = |list: &Value| list["items"].as_array().is_some_and(Vec::is_empty);
-    env.kubernetes.api().until("the deletion of all members", CONVERGE_TIMEOUT, MEMBERS, none).await.unwrap();
-    env.kubernetes.api().until("the deletion of all pods", CONVERGE_TIMEOUT, PODS, none).await.unwrap();
-    let volumes = env.kubernetes.api().expect(Method::GET, PVCS, None).await.unwrap();
+    env.kubernetes
+        .api()
+        .until("the deletion of all members", CONVERGE_TIMEOUT, &env.path("etcdmembers"), none)
+        .await
+        .unwrap();
+    env.kubernetes.api().until("the deletion of all pods", CONVERGE_TIMEOUT, &env.path("pods"), none).await.unwrap();
+    let volumes = env.kubernetes.api().expect(Method::GET, &env.path("persistentvolumeclaims"), None).await.unwrap();
     assert!(volumes["items"].as_array().unwrap().len() >= 3, "{volumes:#}");
-    env.kubernetes.apply(THREE).await.unwrap();
+    env.apply(THREE).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["get", "greeting"]).await, "");
+    assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "");
     kstatus.check(&[("EtcdCluster", "Degraded"), ("EtcdCluster", "Unavailable")]).await;
 }

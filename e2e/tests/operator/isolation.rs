@@ -166,6 +166,6 @@ async fn resources_with_extreme_values_do_not_affect_other_clusters() {
     env.kill().await.unwrap();
     env.launch().unwrap();
     check_repair_and_backup(Namespace { kubernetes: &env.kubernetes, name: "other" }, "after").await;
-    let log = std::fs::read_to_string(env.kubernetes.dir().join("logs/operator.log")).unwrap();
+    let log = std::fs::read_to_string(env.kubernetes.dir().join("logs/operator-default.log")).unwrap();
     assert_eq!(log.lines().find(|line| line.contains("panicked")), None);
 }

@@ -204,7 +204,7 @@ async fn lose_node(env: &mut OperatorEnv, stopwatch: &mut Stopwatch, flavour: Fl
     let number = node.trim_start_matches(|letter: char| !letter.is_ascii_digit()).parse().unwrap();
     match flavour {
         Flavour::Quorate => env.kubernetes.disconnect(number).unwrap(),
-        Flavour::Upstream => env.kubernetes.power_off(number).unwrap(),
+        Flavour::Upstream => env.kubernetes_mut().unwrap().power_off(number).unwrap(),
     }
     crash_operator(env).await;
     env.wait_deleted(&format!("/apis/quorate.io/v1alpha1/namespaces/default/etcdmembers/{gone}")).await.unwrap();
@@ -259,11 +259,9 @@ async fn lifecycle_faults_lose_no_acknowledged_write_with_upstream_etcd() {
     run_lifecycle(Flavour::Upstream, Datastore::Upstream).await;
 }
 
-#[tokio::test]
-async fn bad_image_halts_rollout_and_quorum_recovery_needs_consent() {
+pub async fn bad_image_halts_rollout_and_quorum_recovery_needs_consent(env: &mut OperatorEnv) {
     let mut stopwatch = Stopwatch(Instant::now());
-    let mut env = OperatorEnv::start(1).await.unwrap();
-    env.kubernetes.apply(MANIFEST).await.unwrap();
+    env.apply(MANIFEST).await.unwrap();
     let cluster = env.wait_running("sample", 3).await.unwrap();
     let before = names(&cluster);
     stopwatch.lap("three members");
@@ -280,12 +278,16 @@ async fn bad_image_halts_rollout_and_quorum_recovery_needs_consent() {
     assert_eq!((names(&cluster), &cluster["status"]["image"]), (before, &image));
     stopwatch.lap("a bad image reverted");
 
-    let writer = Writer::start(&env).await;
+    let writer = Writer::start(env).await;
     let (survivor, _) = role(&cluster, "Follower");
     let lost: Vec<String> = names(&cluster).into_iter().filter(|name| *name != survivor).collect();
     for name in &lost {
-        env.kubernetes.api().expect(Method::DELETE, &format!("{PVCS}/data-{name}"), None).await.unwrap();
-        env.kubernetes.api().expect(Method::DELETE, &format!("{PODS}/{name}"), None).await.unwrap();
+        env.kubernetes
+            .api()
+            .expect(Method::DELETE, &env.path(&format!("persistentvolumeclaims/data-{name}")), None)
+            .await
+            .unwrap();
+        env.kubernetes.api().expect(Method::DELETE, &env.path(&format!("pods/{name}")), None).await.unwrap();
     }
     let id = cluster["status"]["clusterId"].as_str().unwrap();
     let consent = format!("{id}-1");
@@ -297,10 +299,10 @@ async fn bad_image_halts_rollout_and_quorum_recovery_needs_consent() {
     stopwatch.lap("a quorum lost");
 
     env.patch_spec("sample", json!({"recovery": {"consent": consent}})).await.unwrap();
-    crash_operator(&mut env).await;
+    crash_operator(env).await;
     let is_recovered = |status: &Value| status["recovery"]["isDone"] == true;
     env.until("sample", "the recovery", is_recovered).await.unwrap();
-    crash_operator(&mut env).await;
+    crash_operator(env).await;
     let cluster = env.wait_running("sample", 3).await.unwrap();
     assert!(names(&cluster).contains(&survivor) && !lost.iter().any(|name| names(&cluster).contains(name)));
     assert_eq!(cluster["status"]["clusterId"], id);

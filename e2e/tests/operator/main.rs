@@ -10,6 +10,7 @@ mod install;
 mod isolation;
 mod lifecycle;
 mod manifests;
+mod namespaced;
 mod node;
 mod rejections;
 mod scenarios;

@@ -8,17 +8,16 @@ use std::time::Duration;
 
 use hyper::Method;
 use quorate_e2e::binaries::{self, Flavour};
-use quorate_e2e::kubernetes::api::Api;
+use quorate_e2e::kubernetes::api::{Api, object_path};
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use quorate_e2e::kubernetes::{Image, OperatorEnv};
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 use crate::install::kstatus::KstatusChecker;
-use crate::support::etcdctl::etcdctl;
+use crate::support::etcdctl::etcdctl_in;
 use crate::support::namespace::condition_fields;
 
-const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Replacing a pod takes at least the 3 s of its preStop hook, so each replacement is in many samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -37,13 +36,13 @@ fn manifest() -> Value {
     })
 }
 
-async fn pods(api: &Api) -> Vec<Value> {
-    let list = api.expect(Method::GET, PODS, None).await.unwrap();
+async fn pods(api: &Api, namespace: &str) -> Vec<Value> {
+    let list = api.expect(Method::GET, &object_path(namespace, "pods"), None).await.unwrap();
     list["items"].as_array().unwrap().clone()
 }
 
-async fn uids(api: &Api) -> BTreeSet<String> {
-    pods(api).await.iter().map(|pod| pod["metadata"]["uid"].as_str().unwrap().to_owned()).collect()
+async fn uids(api: &Api, namespace: &str) -> BTreeSet<String> {
+    pods(api, namespace).await.iter().map(|pod| pod["metadata"]["uid"].as_str().unwrap().to_owned()).collect()
 }
 
 fn container<'a>(pod: &'a Value, name: &str) -> &'a Value {
@@ -59,13 +58,13 @@ fn reports_rejection(status: &Value, words: &[&str]) -> bool {
 /// Returns the smallest number of members whose server was running at any time during `change`.
 async fn min_running_during(env: &mut OperatorEnv, change: impl AsyncFnOnce(&mut OperatorEnv)) -> usize {
     let least = Arc::new(AtomicUsize::new(usize::MAX));
-    let (api, seen) = (env.kubernetes.api().clone(), least.clone());
+    let (api, namespace, seen) = (env.kubernetes.api().clone(), env.namespace, least.clone());
     let samples = tokio::spawn(async move {
         loop {
             let runs = |pod: &&Value| {
                 pod["metadata"]["deletionTimestamp"].is_null() && container(pod, "etcd")["state"]["running"].is_object()
             };
-            seen.fetch_min(pods(&api).await.iter().filter(runs).count(), Ordering::Relaxed);
+            seen.fetch_min(pods(&api, namespace).await.iter().filter(runs).count(), Ordering::Relaxed);
             tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
     });
@@ -111,18 +110,16 @@ async fn check_doc_examples(env: &OperatorEnv) {
     env.kubernetes.kubectl(&checks).await.unwrap().success().unwrap();
 }
 
-#[tokio::test]
-async fn rejected_objects_are_reported_without_stopping_members() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
-    let kstatus = KstatusChecker::start(&env.kubernetes);
-    check_doc_examples(&env).await;
-    env.kubernetes.apply(&manifest().to_string()).await.unwrap();
+pub async fn rejected_objects_are_reported_without_stopping_members(env: &mut OperatorEnv) {
+    let kstatus = KstatusChecker::in_namespace(env);
+    check_doc_examples(env).await;
+    env.apply(&manifest().to_string()).await.unwrap();
     let all_vote = |status: &Value| status["ready"] == "3/3";
     env.until("sample", "three members", all_vote).await.unwrap();
-    let api = env.kubernetes.api().clone();
+    let (api, namespace) = (env.kubernetes.api().clone(), env.namespace);
     wait::slowly_until("three containers that crash", CONVERGE_TIMEOUT, async || {
         let waits = |pod: &&Value| container(pod, "side")["state"]["waiting"]["reason"] == "CrashLoopBackOff";
-        let crash = pods(&api).await.iter().filter(waits).count();
+        let crash = pods(&api, namespace).await.iter().filter(waits).count();
         Ok(if crash == 3 { Check::Ready(()) } else { Check::Pending(format!("{crash} crash")) })
     })
     .await
@@ -130,23 +127,23 @@ async fn rejected_objects_are_reported_without_stopping_members() {
 
     // The crashing sidecar makes all three pods unready, although their members are healthy. The operator must still
     // replace them one at a time.
-    let least = min_running_during(&mut env, async |env| {
+    let least = min_running_during(env, async |env| {
         env.patch_spec("sample", json!({"podTemplate": {"containers": null}})).await.unwrap();
         env.wait_running("sample", 3).await.unwrap();
     })
     .await;
     assert_eq!(least, 2);
-    assert_eq!(etcdctl(&env.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
+    assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
 
     // Kubernetes rejects the changed Service. The operator must still replace deleted pods.
-    let before = uids(&api).await;
+    let before = uids(&api, namespace).await;
     let bad = json!({"services": {"client": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["foo"]}}});
     env.patch_spec("sample", bad).await.unwrap();
     let is_reported = |status: &Value| status["phase"] == "Invalid" && reports_rejection(status, &["Service", "foo"]);
     env.until("sample", "a message about the Service", is_reported).await.unwrap();
-    env.kubernetes.kubectl(&["delete", "pods", "--all", "--wait=false"]).await.unwrap().success().unwrap();
+    env.kubectl(&["delete", "pods", "--all", "--wait=false"]).await.unwrap().success().unwrap();
     wait::slowly_until("other pods", CONVERGE_TIMEOUT, async || {
-        let pods = pods(&api).await;
+        let pods = pods(&api, namespace).await;
         let is_new = |pod: &Value| {
             let uid = pod["metadata"]["uid"].as_str().unwrap();
             !before.contains(uid) && container(pod, "etcd")["ready"] == true
@@ -162,7 +159,7 @@ async fn rejected_objects_are_reported_without_stopping_members() {
     env.wait_running("sample", 3).await.unwrap();
 
     // Kubernetes would reject the new pods, so the operator must not delete the old ones.
-    let before = uids(&api).await;
+    let before = uids(&api, namespace).await;
     let bad = json!({"resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "1"}}});
     env.patch_spec("sample", bad).await.unwrap();
     let is_reported = |status: &Value| status["ready"] == "3/3" && reports_rejection(status, &["cpu limit"]);
@@ -171,14 +168,14 @@ async fn rejected_objects_are_reported_without_stopping_members() {
     let is_reported =
         |status: &Value| reports_rejection(status, &["cpu limit"]) && status["members"].as_array().unwrap().len() == 4;
     env.until("sample", "a member without a pod", is_reported).await.unwrap();
-    assert_eq!(uids(&api).await, before);
+    assert_eq!(uids(&api, namespace).await, before);
     env.patch_spec("sample", json!({"replicas": 3, "resources": null})).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(uids(&api).await, before);
+    assert_eq!(uids(&api, namespace).await, before);
 
     // The API server itself rejects an invalid quantity.
     let bad = r#"--patch={"spec": {"resources": {"limits": {"memory": "1Gb"}}}}"#;
-    let patched = env.kubernetes.kubectl(&["patch", "etcdcluster", "sample", "--type=merge", bad]).await.unwrap();
+    let patched = env.kubectl(&["patch", "etcdcluster", "sample", "--type=merge", bad]).await.unwrap();
     assert!(patched.code != 0 && patched.stderr.contains("spec.resources.limits.memory"), "{patched:?}");
 
     // An upgrade must not skip a minor version, so the spec is invalid until the user changes it.

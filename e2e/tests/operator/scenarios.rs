@@ -1,19 +1,23 @@
 //! Runs scenarios that need only their own namespace. Each test starts one Kubernetes cluster and runs as many
 //! scenarios concurrently as two CPUs allow.
 
-use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{OperatorEnv, bucket};
 
 use crate::data::{admission, permissions, recreate, velero};
-use crate::support::namespace::{Namespace, side_by_side};
+use crate::support::{scenario, store};
 use crate::{auth, manifests, tenants};
+
+/// Runs all scenarios at once.
+macro_rules! side_by_side {
+    ($kubernetes:expr, $($scenario:path),+ $(,)?) => {
+        scenario::run(usize::MAX, vec![$((stringify!($scenario), Box::pin($scenario($kubernetes)))),+])
+    };
+}
 
 /// Starts a Kubernetes cluster with the operator and the bucket.
 pub async fn start() -> OperatorEnv {
     let env = OperatorEnv::with_images(1, &bucket::IMAGES).await.unwrap();
-    env.kubernetes.apply(bucket::MANIFEST).await.unwrap();
-    let default = Namespace { kubernetes: &env.kubernetes, name: "default" };
-    default.until("the store", "pods/store", |pod| is_true(pod, "Ready")).await;
+    store::start(&env.kubernetes).await;
     env
 }
 

@@ -19,10 +19,7 @@ use serde_json::{Value, json};
 use crate::support::namespace::condition_fields;
 use crate::support::writer::THINK_TIME;
 
-const PODS: &str = "/api/v1/namespaces/default/pods";
-const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-const MEMBERS: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdmembers";
-const CLUSTER: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters/sample";
+const CLUSTER: &str = "etcdclusters/sample";
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const CERTIFICATES: &str = "/apis/cert-manager.io/v1/namespaces/default/certificates";
 /// Time between two new connections.
@@ -84,7 +81,7 @@ impl ConnectionProbe {
 }
 
 async fn pods(env: &OperatorEnv) -> Vec<Value> {
-    let pods = env.kubernetes.api().expect(Method::GET, PODS, None).await.unwrap();
+    let pods = env.kubernetes.api().expect(Method::GET, &env.path("pods"), None).await.unwrap();
     pods["items"].as_array().unwrap().iter().map(|pod| pod["metadata"]["uid"].clone()).collect()
 }
 
@@ -102,20 +99,18 @@ fn has_changed(status: &Value, before: &[Value]) -> bool {
         && condition_fields(status, "TLSReady").1 == "CertificatesValid"
 }
 
-#[tokio::test]
-async fn ca_rotation_rejects_no_client_connection() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
-    env.kubernetes.apply(MANIFEST).await.unwrap();
+pub async fn ca_rotation_rejects_no_client_connection(env: &mut OperatorEnv) {
+    env.apply(MANIFEST).await.unwrap();
     let cluster = env.wait_running("sample", 3).await.unwrap();
     let (netns, before) = (env.netns_runtime().unwrap(), trusted_cas(&cluster["status"]));
     assert_eq!(before.len(), 3, "{cluster:#}");
-    let (members, former) = (pods(&env).await, env.dial("sample").await.unwrap());
+    let (members, former) = (pods(env).await, env.dial("sample").await.unwrap());
     let (dial, _reloader) = env.dial_with_reload("sample").await.unwrap();
     let probe = ConnectionProbe::start(&netns, dial);
 
     // A user requests a CA rotation. Meanwhile the operator is killed repeatedly.
     let rotate = json!({"metadata": {"annotations": {"quorate.io/rotate-ca": "1"}}});
-    env.kubernetes.api().expect(Method::PATCH, CLUSTER, Some(&rotate)).await.unwrap();
+    env.kubernetes.api().expect(Method::PATCH, &env.path(CLUSTER), Some(&rotate)).await.unwrap();
     for _ in 0..4 {
         tokio::time::sleep(Duration::from_millis(rand::random_range(500..4000))).await;
         env.kill().await.unwrap();
@@ -125,7 +120,7 @@ async fn ca_rotation_rejects_no_client_connection() {
 
     // A user deletes the CA's Secret.
     let second = trusted_cas(&cluster["status"]);
-    env.kubernetes.api().expect(Method::DELETE, &format!("{SECRETS}/sample-ca"), None).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &env.path("secrets/sample-ca"), None).await.unwrap();
     env.kill().await.unwrap();
     env.launch().unwrap();
     env.until("sample", "a third CA", |status| has_changed(status, &second)).await.unwrap();
@@ -134,7 +129,7 @@ async fn ca_rotation_rejects_no_client_connection() {
     println!("{successes} connections");
     if Flavour::under_test() == Flavour::Quorate {
         assert!(successes > 100 && refusals.is_empty(), "{successes} connections: {refusals:#?}");
-        assert_eq!(pods(&env).await, members, "members must reload certificates without a restart");
+        assert_eq!(pods(env).await, members, "members must reload certificates without a restart");
     }
     let refused =
         netns.run(async move { former.connect(0).await.unwrap().get("k", None).await.map(drop) }).await.unwrap();
@@ -163,9 +158,9 @@ async fn write_tls_secret(env: &OperatorEnv, secret: &str, ca: &mut TestCa, comm
     let data = json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
     let object = json!({
         "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-        "metadata": {"name": secret, "namespace": "default"}, "data": data,
+        "metadata": {"name": secret}, "data": data,
     });
-    env.kubernetes.apply(&object.to_string()).await.unwrap();
+    env.apply(&object.to_string()).await.unwrap();
 }
 
 /// Returns the CRD that cert-manager installs, reduced to the parts that the operator uses.
@@ -192,13 +187,13 @@ async fn certificates_switch_between_cert_manager_secrets_and_auto() {
     let (mut first, mut second) = (TestCa::new(&dir, "first").unwrap(), TestCa::new(&dir, "second").unwrap());
     let issuer = json!({"mode": "CertManager", "issuerRef": {"name": "ours"}});
     let spec = format!("replicas: 1\n  tls: {{client: {issuer}, peer: {issuer}, ");
-    env.kubernetes.apply(&MANIFEST.replace("tls: {", &spec)).await.unwrap();
+    env.apply(&MANIFEST.replace("tls: {", &spec)).await.unwrap();
     let mentions = |words: &'static str| {
         move |status: &Value| status["message"].as_str().is_some_and(|message| message.contains(words))
     };
     env.until("sample", "a message about cert-manager", mentions("cert-manager is not installed")).await.unwrap();
 
-    env.kubernetes.apply(&certificate_crd().to_string()).await.unwrap();
+    env.apply(&certificate_crd().to_string()).await.unwrap();
     let established = |crd: &Value| quorate_e2e::kubernetes::api::is_true(crd, "Established");
     let path = format!("{CRDS}/certificates.cert-manager.io");
     env.kubernetes.api().until("the kind", Duration::from_secs(60), &path, established).await.unwrap();
@@ -250,19 +245,17 @@ async fn certificates_switch_between_cert_manager_secrets_and_auto() {
 
 /// Returns the scheme of each member's peer URL, from the EtcdMembers.
 async fn schemes(env: &OperatorEnv) -> Vec<String> {
-    let records = env.kubernetes.api().expect(Method::GET, MEMBERS, None).await.unwrap();
+    let records = env.kubernetes.api().expect(Method::GET, &env.path("etcdmembers"), None).await.unwrap();
     let url = |record: &Value| record["spec"]["peerUrl"].as_str().unwrap().split(':').next().unwrap().to_owned();
     records["items"].as_array().unwrap().iter().map(url).collect()
 }
 
-#[tokio::test]
-async fn tls_is_enabled_and_disabled_under_load() {
-    let mut env = OperatorEnv::start(1).await.unwrap();
+pub async fn tls_is_enabled_and_disabled_under_load(env: &mut OperatorEnv) {
     let off = json!({"mode": "Disabled"});
     let manifest = MANIFEST.replace("clientGraceSeconds: 6", &format!("client: {off}, peer: {off}"));
-    env.kubernetes.apply(&manifest).await.unwrap();
+    env.apply(&manifest).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(schemes(&env).await, ["http"; 3]);
+    assert_eq!(schemes(env).await, ["http"; 3]);
     let (netns, plain) = (env.netns_runtime().unwrap(), env.plain_dial("sample").await.unwrap());
     let traffic =
         netns.enter(|| Traffic::start_with_pause(plain.clone(), "history/", 2, 4, rand::random(), Some(THINK_TIME)));
@@ -272,7 +265,7 @@ async fn tls_is_enabled_and_disabled_under_load() {
     env.kill().await.unwrap();
     env.launch().unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(schemes(&env).await, ["https"; 3]);
+    assert_eq!(schemes(env).await, ["https"; 3]);
 
     env.patch_spec("sample", json!({"tls": {"client": {"mode": "Auto", "allowPlaintext": true}}})).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
@@ -291,7 +284,7 @@ async fn tls_is_enabled_and_disabled_under_load() {
     // Disables TLS between peers. Some clients still use TLS.
     env.patch_spec("sample", json!({"tls": {"peer": off}})).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(schemes(&env).await, ["http"; 3]);
+    assert_eq!(schemes(env).await, ["http"; 3]);
     let operations = traffic.stop().await.unwrap();
     let read = async move { Committed::read(&mut secured.connect(0).await.unwrap(), "history/").await.unwrap() };
     let result = check(&operations, &netns.run(read).await.unwrap()).unwrap();

@@ -209,6 +209,7 @@ impl Node {
         let (name, addresses) = (self.name(), self.stack.list(|version| version.node(self.number)));
         let Some(machine) = &mut self.machine else { return Ok(()) };
         let mut kubelet = machine.sandbox.command_inside(tool("kubelet")?);
+        kubelet.args(settings::kubelet_feature_gates(&tool("kubelet")?)?);
         kubelet
             .arg("--config")
             .arg(self.dir.join("kubelet.yaml"))

@@ -4,8 +4,10 @@
 //! `oom_score_adj`, have no AppArmor, and may use cgroup v1.
 
 use std::path::Path;
+use std::process::Command;
 
 use super::image::Image;
+use crate::Error;
 use crate::kubernetes::network::{self, IpStack};
 
 /// Duration of a kubelet's lease in seconds. The kubelet renews the lease four times in this time.
@@ -51,6 +53,13 @@ pub(crate) fn cni(node: usize, stack: IpStack) -> String {
 ]}}
 "#
     )
+}
+
+/// Returns the flag that this kubelet needs, if any. Without `cgroupsPerQOS`, 1.34 can panic in its code for pod
+/// resizing when pods are force-deleted. Later versions can't turn that feature off.
+pub(crate) fn kubelet_feature_gates(binary: &Path) -> Result<Option<&'static str>, Error> {
+    let version = Command::new(binary).arg("--version").output().map_err(Error::io("running kubelet"))?.stdout;
+    Ok(version.starts_with(b"Kubernetes v1.34.").then_some("--feature-gates=InPlacePodVerticalScaling=false"))
 }
 
 /// Returns kubelet's configuration.

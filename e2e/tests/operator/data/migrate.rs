@@ -12,13 +12,12 @@ use quorate_e2e::kubernetes::{Image, OperatorEnv};
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
-use crate::support::etcdctl::etcdctl;
+use crate::support::etcdctl::etcdctl_in;
 
 const KEYS: usize = 100_000;
 const KEYS_PER_TRANSACTION: usize = 100;
 /// Pause between two writes. Without it, six members would starve Kubernetes of CPU.
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);
-const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
 fn cluster(name: &str, more: &Value) -> String {
     let mut spec = json!({"replicas": 3, "storage": {"size": "2Gi"}});
@@ -63,36 +62,34 @@ async fn write(dial: Dialer, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicU64>
 
 async fn hash(env: &OperatorEnv, name: &str, revision: i64) -> Vec<i64> {
     let arguments = ["endpoint", "hashkv", &format!("--rev={revision}"), "--cluster", "--write-out=json"];
-    let reported: Value = serde_json::from_str(&etcdctl(&env.kubernetes, name, "default", &arguments).await).unwrap();
+    let reported: Value = serde_json::from_str(&etcdctl_in(env, name, &arguments).await).unwrap();
     reported.as_array().unwrap().iter().map(|one| one["HashKV"]["hash"].as_i64().unwrap()).collect()
 }
 
-#[tokio::test]
-async fn migration_from_etcd_under_load_loses_no_data() {
-    let mut env = OperatorEnv::with_images(1, &[Image::UpstreamEtcd]).await.unwrap();
+pub async fn migration_from_etcd_under_load_loses_no_data(env: &mut OperatorEnv) {
     let image = Image::UpstreamEtcd.name();
     let (repository, tag) = image.rsplit_once(':').unwrap();
     let upstream = json!({"image": {"repository": repository, "tag": tag, "pullPolicy": "Never"}});
-    env.kubernetes.apply(&cluster("old", &upstream)).await.unwrap();
+    env.apply(&cluster("old", &upstream)).await.unwrap();
     env.wait_running("old", 3).await.unwrap();
     let old = env.dial("old").await.unwrap();
     let netns = env.netns_runtime().unwrap();
     netns.run(fill(old.clone())).await.unwrap();
-    let lease = etcdctl(&env.kubernetes, "old", "default", &["lease", "grant", "4000"]).await;
+    let lease = etcdctl_in(env, "old", &["lease", "grant", "4000"]).await;
     let lease = lease.split(' ').nth(1).unwrap().to_owned();
-    etcdctl(&env.kubernetes, "old", "default", &["put", "leased", "x", &format!("--lease={lease}")]).await;
+    etcdctl_in(env, "old", &["put", "leased", "x", &format!("--lease={lease}")]).await;
     for command in ["user add root --no-password", "user add app:one", "user grant-role app root", "auth enable"] {
-        etcdctl(&env.kubernetes, "old", "default", &command.split(' ').collect::<Vec<_>>()).await;
+        etcdctl_in(env, "old", &command.split(' ').collect::<Vec<_>>()).await;
     }
 
     let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let (netns, writes) = (env.netns_runtime().unwrap(), write(old, stop.clone(), acknowledged.clone()));
-    let writer = tokio::spawn(async move { netns.run(writes).await });
+    let writer = netns.enter(|| tokio::spawn(write(old, stop.clone(), acknowledged.clone())));
+    let source = format!("https://old-client.{}.svc:2379", env.namespace);
     let migrate = json!({
         "image": {"pullPolicy": "Never"},
-        "bootstrap": {"migrate": {"endpoints": ["https://old-client.default.svc:2379"], "tlsSecret": "old-client-tls"}},
+        "bootstrap": {"migrate": {"endpoints": [source], "tlsSecret": "old-client-tls"}},
     });
-    env.kubernetes.apply(&cluster("new", &migrate)).await.unwrap();
+    env.apply(&cluster("new", &migrate)).await.unwrap();
     let follows = |status: &Value| {
         status["ready"] == "3/3" && status["migration"]["phase"] == "Following" && status["migration"]["lag"] == 0
     };
@@ -104,9 +101,9 @@ async fn migration_from_etcd_under_load_loses_no_data() {
 
     // Stop the writer, then cut over to the new cluster.
     stop.store(true, Ordering::Relaxed);
-    writer.await.unwrap().unwrap();
+    writer.await.unwrap();
     let last = acknowledged.load(Ordering::Relaxed);
-    etcdctl(&env.kubernetes, "old", "default", &["user", "add", "late", "--no-password"]).await;
+    etcdctl_in(env, "old", &["user", "add", "late", "--no-password"]).await;
     let stopped = Instant::now();
     env.patch_spec("new", json!({"cutOver": true})).await.unwrap();
     let done = env.until("new", "the cut", |status| status["migration"]["phase"] == "Done").await.unwrap();
@@ -115,25 +112,18 @@ async fn migration_from_etcd_under_load_loses_no_data() {
     assert!(migration["message"].as_str().unwrap().contains(r#"user "late" exists only in the source"#), "{done:#}");
     let (revision, reported) = (migration["revision"].as_i64().unwrap(), migration["hashKv"].as_i64().unwrap());
     for name in ["old", "new"] {
-        assert_eq!(hash(&env, name, revision).await, [reported; 3], "{name} at {revision}");
+        assert_eq!(hash(env, name, revision).await, [reported; 3], "{name} at {revision}");
     }
     env.wait_running("new", 3).await.unwrap();
-    let count =
-        etcdctl(&env.kubernetes, "new", "default", &["get", "--prefix", "kept/", "--count-only", "--write-out=fields"])
-            .await;
+    let count = etcdctl_in(env, "new", &["get", "--prefix", "kept/", "--count-only", "--write-out=fields"]).await;
     assert!(count.contains(&format!("\"Count\" : {KEYS}")), "{count}");
-    let newest =
-        etcdctl(&env.kubernetes, "new", "default", &["get", &format!("live/{}", last % 1000), "--print-value-only"])
-            .await;
+    let newest = etcdctl_in(env, "new", &["get", &format!("live/{}", last % 1000), "--print-value-only"]).await;
     assert_eq!(newest.trim(), last.to_string());
-    let leased = etcdctl(&env.kubernetes, "new", "default", &["lease", "timetolive", &lease, "--keys"]).await;
+    let leased = etcdctl_in(env, "new", &["lease", "timetolive", &lease, "--keys"]).await;
     assert!(leased.contains("leased"), "{leased}");
-    assert_eq!(
-        etcdctl(&env.kubernetes, "new", "default", &["--user=app:one", "put", "after", "the cut"]).await,
-        "OK\n"
-    );
+    assert_eq!(etcdctl_in(env, "new", &["--user=app:one", "put", "after", "the cut"]).await, "OK\n");
     wait::slowly_until("the deletion of the mirror", CONVERGE_TIMEOUT, async || {
-        let left = env.kubernetes.api().expect(Method::GET, DEPLOYMENTS, None).await?;
+        let left = env.kubernetes.api().expect(Method::GET, &env.path("deployments"), None).await?;
         let left = left["items"].as_array().map_or(0, Vec::len);
         Ok(if left == 0 { Check::Ready(()) } else { Check::Pending(format!("{left} deployments")) })
     })

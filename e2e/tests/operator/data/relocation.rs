@@ -10,7 +10,7 @@ use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::data::pvc_deletion::{PODS, PVCS, any_terminating, delete_pvcs};
+use crate::data::pvc_deletion::{PODS, any_terminating, delete_pvcs};
 use crate::support::writer::Writer;
 
 const CLUSTER: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters/sample";
@@ -51,7 +51,11 @@ async fn wait_converged(env: &mut OperatorEnv, replicas: usize) -> Value {
     let all_stay = |pvcs: &Value| {
         pvcs["items"].as_array().is_some_and(|all| all.iter().all(|one| one["metadata"]["deletionTimestamp"].is_null()))
     };
-    env.kubernetes.api().until("no terminating PVCs", 2 * CONVERGE_TIMEOUT, PVCS, all_stay).await.unwrap();
+    env.kubernetes
+        .api()
+        .until("no terminating PVCs", 2 * CONVERGE_TIMEOUT, &env.path("persistentvolumeclaims"), all_stay)
+        .await
+        .unwrap();
     env.wait_running("sample", replicas).await.unwrap()
 }
 
@@ -80,7 +84,11 @@ async fn move_and_restart(env: &mut OperatorEnv, replicas: usize) {
 /// riskiest moment, because Kubernetes protects a PVC only while a pod uses it.
 async fn restart_between_pods(env: &mut OperatorEnv, replicas: usize) {
     restart(env).await;
-    env.kubernetes.api().until("the termination of a pod", CONVERGE_TIMEOUT, PODS, any_terminating).await.unwrap();
+    env.kubernetes
+        .api()
+        .until("the termination of a pod", CONVERGE_TIMEOUT, &env.path(PODS), any_terminating)
+        .await
+        .unwrap();
     delete_pvcs(env).await;
     wait_converged(env, replicas).await;
 }
@@ -103,12 +111,12 @@ async fn schedule_away_from_pv(env: &mut OperatorEnv) {
     env.patch_spec("sample", selector).await.unwrap();
     let names_cause = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("kubectl uncordon"));
     env.until("sample", "a message about the node", names_cause).await.unwrap();
-    let pvcs = env.kubernetes.api().expect(Method::GET, PVCS, None).await.unwrap();
+    let pvcs = env.kubernetes.api().expect(Method::GET, &env.path("persistentvolumeclaims"), None).await.unwrap();
     let pv = pvcs["items"][0]["spec"]["volumeName"].clone();
     delete_pvcs(env).await;
     env.patch_spec("sample", json!({"podTemplate": {"nodeSelector": null}})).await.unwrap();
     wait_converged(env, 1).await;
-    let pvcs = env.kubernetes.api().expect(Method::GET, PVCS, None).await.unwrap();
+    let pvcs = env.kubernetes.api().expect(Method::GET, &env.path("persistentvolumeclaims"), None).await.unwrap();
     assert_eq!(pvcs["items"][0]["spec"]["volumeName"], pv);
 }
 

@@ -10,10 +10,8 @@ use crate::support::writer::Writer;
 
 const CLUSTER: &str = "etcdclusters/sample";
 
-#[tokio::test]
-async fn takeover_with_return_to_etcd_loses_no_acknowledged_write() {
-    let env = OperatorEnv::with_images(1, &[Image::UpstreamEtcd]).await.unwrap();
-    let namespace = Namespace { kubernetes: &env.kubernetes, name: "default" };
+pub async fn takeover_with_return_to_etcd_loses_no_acknowledged_write(env: &mut OperatorEnv) {
+    let namespace = Namespace::of(env);
     let image = Image::UpstreamEtcd.aliases().remove(0);
     let (repository, tag) = image.rsplit_once(':').unwrap();
     let etcd = json!({"repository": repository, "tag": tag, "pullPolicy": "Never"});
@@ -24,7 +22,7 @@ async fn takeover_with_return_to_etcd_loses_no_acknowledged_write() {
     annotate(namespace, "quorate.io/takeover-from", repository).await;
     let members = wait_for_stage(namespace, "Etcd").await;
 
-    let writer = Writer::start(&env).await;
+    let writer = Writer::start(env).await;
     for (image, stage) in [(&quorate, "ReadyToFinalize"), (&etcd, "Etcd"), (&quorate, "ReadyToFinalize")] {
         namespace.patch_spec(CLUSTER, json!({"image": image})).await;
         assert_eq!(wait_for_stage(namespace, stage).await, members);
@@ -37,7 +35,7 @@ async fn takeover_with_return_to_etcd_loses_no_acknowledged_write() {
     let is_refused = |cluster: &Value| condition(cluster, "Stalled")["reason"] == "VersionRefused";
     let refused = namespace.until("the refusal of etcd's image", CLUSTER, is_refused).await;
     assert!(text(&condition(&refused, "Stalled")["message"]).contains("the takeover is finalized"), "{refused:#}");
-    let result = writer.check_history(&env).await;
+    let result = writer.check_history(env).await;
     assert!(result.writes > 100, "{result:?}");
     assert_eq!(pod_uids(namespace).await, pods);
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_e2e::binaries::tool;
 use quorate_e2e::client::ctl::Ctl;
-use quorate_e2e::kubernetes::Kubernetes;
+use quorate_e2e::kubernetes::{Kubernetes, OperatorEnv};
 use quorate_e2e::process::Process;
 use serde_json::Value;
 
@@ -23,13 +23,23 @@ pub struct KstatusChecker {
 }
 
 impl KstatusChecker {
+    /// Watches all namespaces.
     pub fn start(kubernetes: &Kubernetes) -> KstatusChecker {
+        KstatusChecker::watch(kubernetes, "all", |kind| format!("/apis/quorate.io/v1alpha1/{kind}"))
+    }
+
+    /// Watches one namespace, so that the phases of other scenarios don't count as observed.
+    pub fn in_namespace(env: &OperatorEnv) -> KstatusChecker {
+        KstatusChecker::watch(&env.kubernetes, env.namespace, |kind| env.path(kind))
+    }
+
+    fn watch(kubernetes: &Kubernetes, scope: &str, path: impl Fn(&str) -> String) -> KstatusChecker {
         let kubectl = tool("kubectl").unwrap();
-        let files = KINDS.map(|kind| kubernetes.dir().join(format!("{kind}.json"))).to_vec();
+        let files = KINDS.map(|kind| kubernetes.dir().join(format!("{scope}.{kind}.json"))).to_vec();
         let watch = |(kind, file): (&str, &PathBuf)| {
             let mut command = kubernetes.command(Path::new("sh"));
             command.args(["-c", r#"exec "$0" get --raw "$1" >"$2""#]).arg(&kubectl);
-            command.arg(format!("/apis/quorate.io/v1alpha1/{kind}?watch=true")).arg(file);
+            command.arg(format!("{}?watch=true", path(kind))).arg(file);
             let log = kubernetes.dir().join("logs/watches.log");
             Process::start(&format!("the watch of {kind}"), command, &log).unwrap()
         };

@@ -6,11 +6,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use quorate_e2e::client::ctl::{Ctl, Output};
-use quorate_e2e::kubernetes::Kubernetes;
+use quorate_e2e::kubernetes::{Kubernetes, OperatorEnv};
 
 /// Runs etcdctl, which must succeed, and returns its standard output.
 pub async fn etcdctl(kubernetes: &Kubernetes, cluster: &str, namespace: &str, arguments: &[&str]) -> String {
     run(kubernetes, cluster, namespace, arguments).await.success().unwrap()
+}
+
+/// Like [`etcdctl`], for a cluster in the namespace of `env`.
+pub async fn etcdctl_in(env: &OperatorEnv, cluster: &str, arguments: &[&str]) -> String {
+    etcdctl(&env.kubernetes, cluster, env.namespace, arguments).await
 }
 
 /// Runs etcdctl and returns its output and exit code.

@@ -1,38 +1,13 @@
 //! A namespace with the objects of one scenario. Scenarios share a Kubernetes cluster, which is expensive to start.
 
-use std::panic::AssertUnwindSafe;
-use std::time::Instant;
-
-use futures::FutureExt;
-use futures::future::{LocalBoxFuture, join_all};
 use hyper::Method;
-use quorate_e2e::kubernetes::api::is_true;
+use quorate_e2e::kubernetes::api::{is_true, object_path};
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
-use quorate_e2e::kubernetes::{Kubernetes, bucket};
+use quorate_e2e::kubernetes::{Kubernetes, OperatorEnv, bucket};
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
-
-/// Runs scenarios concurrently. Each runs to completion, so that one failure doesn't hide another.
-macro_rules! side_by_side {
-    ($kubernetes:expr, $($scenario:path),+ $(,)?) => {
-        crate::support::namespace::run(vec![$((stringify!($scenario), Box::pin($scenario($kubernetes)))),+])
-    };
-}
-pub(crate) use side_by_side;
-
-/// Runs the scenarios of `side_by_side`, and panics with the names of those that failed.
-pub async fn run(scenarios: Vec<(&str, LocalBoxFuture<'_, ()>)>) {
-    let start = Instant::now();
-    let outcomes = scenarios.into_iter().map(async |(name, scenario)| {
-        let has_passed = AssertUnwindSafe(scenario).catch_unwind().await.is_ok();
-        println!("{name} {} after {} s", if has_passed { "passed" } else { "failed" }, start.elapsed().as_secs());
-        (!has_passed).then_some(name)
-    });
-    let failed: Vec<&str> = join_all(outcomes).await.into_iter().flatten().collect();
-    assert!(failed.is_empty(), "these scenarios failed: {failed:?}");
-}
 
 pub fn items(list: &Value) -> &[Value] {
     list["items"].as_array().map_or(&[], Vec::as_slice)
@@ -86,12 +61,20 @@ pub struct Namespace<'a> {
 }
 
 impl<'a> Namespace<'a> {
+    pub fn of(env: &'a OperatorEnv) -> Namespace<'a> {
+        Namespace { kubernetes: &env.kubernetes, name: env.namespace }
+    }
+
     /// Creates a namespace with the credentials of the bucket.
     pub async fn create(kubernetes: &'a Kubernetes, name: &'a str) -> Namespace<'a> {
         let namespace = Namespace::empty(kubernetes, name).await;
-        let keys = json!({"accessKeyId": bucket::KEY_ID, "secretAccessKey": bucket::KEY});
-        namespace.post("secrets", json!({"metadata": {"name": "store"}, "stringData": keys})).await;
+        namespace.add_bucket_credentials().await;
         namespace
+    }
+
+    pub async fn add_bucket_credentials(&self) {
+        let keys = json!({"accessKeyId": bucket::KEY_ID, "secretAccessKey": bucket::KEY});
+        self.post("secrets", json!({"metadata": {"name": "store"}, "stringData": keys})).await;
     }
 
     /// Creates a namespace, and waits until it admits pods.
@@ -104,15 +87,7 @@ impl<'a> Namespace<'a> {
     }
 
     pub fn path(&self, object: &str) -> String {
-        let group = match object.split(['/', '?']).next().unwrap_or_default() {
-            plural if plural.starts_with("etcd") => "apis/quorate.io/v1alpha1",
-            "deployments" => "apis/apps/v1",
-            "endpointslices" => "apis/discovery.k8s.io/v1",
-            "jobs" => "apis/batch/v1",
-            "poddisruptionbudgets" => "apis/policy/v1",
-            _ => "api/v1",
-        };
-        format!("/{group}/namespaces/{}/{object}", self.name)
+        object_path(self.name, object)
     }
 
     pub async fn get(&self, object: &str) -> Value {

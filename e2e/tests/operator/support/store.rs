@@ -1,11 +1,21 @@
-//! Reads the bucket of the tests with `quorate-backup`.
+//! Starts the bucket of the tests, and reads it with `quorate-backup`.
 
 use std::collections::BTreeSet;
 
 use hyper::Method;
 use quorate_e2e::binaries;
+use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{Kubernetes, bucket};
 use serde_json::Value;
+
+use crate::support::namespace::Namespace;
+
+/// Starts the bucket's pod, which all namespaces share, and waits until it is ready.
+pub async fn start(kubernetes: &Kubernetes) {
+    kubernetes.apply(bucket::MANIFEST).await.unwrap();
+    let default = Namespace { kubernetes, name: "default" };
+    default.until("the store", "pods/store", |pod| is_true(pod, "Ready")).await;
+}
 
 /// Runs `quorate-backup` for a prefix of the bucket and returns its output, which has a JSON object on each line.
 pub async fn run_backup_tool(kubernetes: &Kubernetes, prefix: &str, arguments: &[&str]) -> Vec<Value> {
