@@ -5,6 +5,7 @@
 //! to it.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use sha2::{Digest, Sha256};
@@ -99,24 +100,25 @@ fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
 /// Builds one target of a Dockerfile from the directory `context` in `staging`. Writes it to `IMAGE.tar` there, which
 /// containerd can import.
 pub fn archive(paths: &Paths, dockerfile: &Path, target: &str, image: &str, staging: &Path) -> Result<(), Failure> {
-    let buildah = || {
-        // The build has its own storage: it leaves nothing in the system's storage, and parallel builds don't wait for
-        // each other.
-        let mut command = run::command(paths, "buildah", &["--storage-driver=vfs"]);
-        command.arg("--root").arg(staging.join("storage")).arg("--runroot").arg(staging.join("run"));
-        command
-    };
     let name = format!("quorate.test/{image}:e2e");
     let context = staging.join("context");
-    let mut build = buildah();
+    let mut build = buildah(paths, staging);
     build.args(["build", "--quiet", "--isolation=chroot", "--pull-never", "--target", target, "--tag", &name]);
     build.arg(format!("--build-context=binaries={}", context.display()));
     build.arg("--file").arg(dockerfile).arg(context);
     run::run(build)?;
-    let mut push = buildah();
+    let mut push = buildah(paths, staging);
     let file = staging.join(format!("{image}.tar"));
     push.args(["push", "--quiet", &name]).arg(format!("docker-archive:{}:{name}", file.display()));
     run::run(push)
+}
+
+/// Returns a buildah command with its own storage under `work`. It leaves nothing in the system's storage, and parallel
+/// builds don't wait for each other.
+pub fn buildah(paths: &Paths, work: &Path) -> Command {
+    let mut command = run::command(paths, "buildah", &["--storage-driver=vfs"]);
+    command.arg("--root").arg(work.join("storage")).arg("--runroot").arg(work.join("run"));
+    command
 }
 
 /// Removes the build context and buildah's storage.

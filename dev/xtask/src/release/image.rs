@@ -9,6 +9,7 @@ use super::{ETCD_VERSION, Release, archive};
 use crate::arch::Arch;
 use crate::files;
 use crate::paths::Paths;
+use crate::prerequisite::images::buildah;
 use crate::run::{self, Failure};
 
 /// Annotation by which containerd and Docker name an image that they import.
@@ -159,13 +160,6 @@ fn lay_out(paths: &Paths, arch: Arch, work: &Path) -> Result<(), Failure> {
     let mut root = run::command(paths, paths.checkout.join("dev/scripts/image-root"), &[&binaries, &binaries]);
     root.arg(arch.name());
     run::run(root)
-}
-
-/// Returns a buildah command with private storage under `work`.
-fn buildah(paths: &Paths, work: &Path) -> Command {
-    let mut command = run::command(paths, "buildah", &["--storage-driver=vfs"]);
-    command.arg("--root").arg(work.join("storage")).arg("--runroot").arg(work.join("run"));
-    command
 }
 
 /// Returns the command that builds the image for one architecture. `naming` is `--tag` to name it `target`, or
