@@ -7,7 +7,9 @@ use serde::Serialize;
 use tonic::{Code, Status};
 
 use super::json::AsJson;
-use super::json_body::MAX_INLINE_BYTES;
+
+/// HTTP/2's default frame size. A connection splits longer lines anyway.
+const HTTP2_FRAME_BYTES: usize = 16 << 10;
 
 /// Line of a streaming response: a message, or the error that ends the stream.
 pub struct Line {
@@ -51,7 +53,7 @@ impl Line {
     /// An HTTP/2 connection takes a frame of any size, but the next one only when the client has room for both. So a
     /// separate newline keeps a watch response's reservation while the client doesn't read.
     pub fn into_frames(mut self, version: Version) -> impl Iterator<Item = Bytes> {
-        let is_split = version == Version::HTTP_2 && self.text.len() > MAX_INLINE_BYTES;
+        let is_split = version == Version::HTTP_2 && self.text.len() > HTTP2_FRAME_BYTES;
         let newline = is_split.then(|| self.text.split_off(self.text.len() - 1));
         [self.text].into_iter().chain(newline)
     }
@@ -137,5 +139,18 @@ mod tests {
     fn unauthenticated_error_sets_www_authenticate() {
         let refused = error_response(&Status::unauthenticated("etcdserver: invalid auth token"));
         assert_eq!(refused.headers()[header::WWW_AUTHENTICATE], "etcdserver: invalid auth token");
+    }
+
+    #[test]
+    fn long_line_ends_in_frame_of_its_own_only_over_http2() {
+        let frames = |bytes, version| {
+            Line::with_newline(vec![b'x'; bytes], Code::Ok)
+                .into_frames(version)
+                .map(|frame| frame.len())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(frames(20_000, Version::HTTP_2), [20_000, 1]);
+        assert_eq!(frames(20_000, Version::HTTP_11), [20_001]);
+        assert_eq!(frames(100, Version::HTTP_2), [101]);
     }
 }

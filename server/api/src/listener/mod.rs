@@ -59,6 +59,8 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// HTTP/2 flow-control windows. With small windows, a client would have to pause while it sends a large value.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Unsent data of one HTTP/2 stream, beyond its current frame. hyper's 400 KiB would add up over slow watch streams.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// Protects against HTTP/2 rapid reset attacks: the maximum number of streams per connection that the client has
 /// cancelled before the server accepted them.
 ///
@@ -311,6 +313,7 @@ impl Server {
             .max_concurrent_streams(options.max_concurrent_streams)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_header_list_size(HEADER_LIST_BYTES)
             .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
             .max_local_error_reset_streams(MAX_ERROR_RESETS)

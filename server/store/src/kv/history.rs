@@ -108,8 +108,8 @@ fn events(
     // Later rows may be a part of a revision.
     let (backend, end) = (state.backend.clone(), RowKey::bound(to.min(state.revision).saturating_add(1)));
     drop(state);
-    let options = &store.shared.options.watch;
-    let [max_scanned, max_kept] = [options.large_bytes, options.unshared_bytes()].map(|max| max.max(limit_bytes));
+    let [max_scanned, max_kept] =
+        [store.shared.options.watch.large_bytes, store.watch().unshared_bytes()].map(|max| max.max(limit_bytes));
     let mut revisions: Vec<(i64, Vec<Event>)> = Vec::new();
     // `scanned` and `kept` are bytes of the last revision.
     let (mut bytes, mut scanned, mut kept, mut is_large) = (0, 0, 0, false);

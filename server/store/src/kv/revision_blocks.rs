@@ -60,3 +60,19 @@ impl Cache {
         Ok(blocks)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_evicts_least_recently_used_revision() {
+        let cache = Cache::default();
+        let is_cached = |revision| cache.get(revision, || Err(Error::DivergedHistory)).is_ok();
+        for revision in 1..=CACHED_REVISIONS as i64 + 1 {
+            cache.get(revision, || Ok(Blocks::default())).unwrap();
+            assert!(is_cached(1));
+        }
+        assert_eq!([is_cached(2), is_cached(3)], [false, true]);
+    }
+}

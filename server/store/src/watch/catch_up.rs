@@ -112,7 +112,7 @@ impl Cursor {
             let through = slots.last().filter(|_| slots.len() == STEP_FRAMES).map_or(to, |slot| slot.revision());
             return Ok(Some(HistoryChunk { from, through, slots: slots.into() }));
         }
-        let (chunk_bytes, matcher) = (self.hub.options().chunk_bytes, self.matcher.clone());
+        let (chunk_bytes, matcher) = (self.hub.per_stream(self.hub.options().chunk_bytes), self.matcher.clone());
         let frames =
             self.read(move |history| history.events(from, to, chunk_bytes, &|key| matcher.matches(key))).await?;
         if self.history.compact_revision() > from {

@@ -168,7 +168,11 @@ impl Cursor {
 
     /// Returns true if [`Cursor::advance`] may have something to do.
     pub fn has_work(&self) -> bool {
-        self.unread.is_some() || self.unsynced_count > 0 || self.large.is_some() || self.inbox.has_unread()
+        self.unread.is_some()
+            || self.unsynced_count > 0
+            || self.large.is_some()
+            || self.reservation.is_some()
+            || self.inbox.has_unread()
     }
 
     /// Waits until the hub publishes an event for this stream. May also return without one.
@@ -183,7 +187,6 @@ impl Cursor {
         if let Some(mut large) = self.large.take().filter(|large| !large.waiting.is_empty()) {
             // The box keeps this rare step out of every stream's future.
             let batch = Box::pin(self.deliver_large(&mut large)).await?;
-            // Even without waiting watchers, so that another call frees the reservation.
             self.large = Some(large);
             return Ok(Vec::from_iter(batch));
         }
@@ -193,7 +196,8 @@ impl Cursor {
             self.read_ring().await?;
             self.flush_pending(None, &mut batches);
         }
-        if self.unsynced_count > 0 && self.large.is_none() {
+        // A reservation covers only one batch.
+        if self.unsynced_count > 0 && self.large.is_none() && self.reservation.is_none() {
             self.catch_up(&mut batches).await?;
         }
         Ok(batches)

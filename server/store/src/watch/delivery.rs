@@ -13,9 +13,10 @@ use crate::kv::revision::Revision;
 
 /// Upper bound of the bytes that an event's encoding adds to its key-value pairs.
 const EVENT_OVERHEAD_BYTES: usize = 32;
-/// What each further event of a watcher counts towards a large revision. Streams share the keys and values, but not the
-/// entries of their responses, so these count several times their size.
-const EVENT_WEIGHT_BYTES: usize = 1 << 10;
+/// Memory of a response's entry, for an event that the streams share.
+const SHARED_ENTRY_BYTES: usize = 64;
+/// The same for an event that the stream has read from history, or converts.
+const UNSHARED_ENTRY_BYTES: usize = 1 << 10;
 /// A response with several revisions has at most this multiple of `batch_bytes`. That leaves room for a full batch, its
 /// `prev_kv` values from the store, and the ordinary revision that has filled it.
 pub(super) const MAX_MERGED_BATCHES: usize = 4;
@@ -77,6 +78,14 @@ struct MissingPrevious {
     revision: Revision,
 }
 
+/// The size of one revision's events on a stream.
+struct Size {
+    /// In the responses, without the `prev_kv` values that are still missing.
+    encoded_bytes: usize,
+    /// In memory that no other stream shares.
+    own_bytes: usize,
+}
+
 impl Cursor {
     /// Queues the events of the first `slots` for the [served](super::watcher::Watcher::is_served) watchers, until they
     /// fill a batch. Returns the number of these slots. If the first is a large revision, starts its delivery instead.
@@ -85,20 +94,32 @@ impl Cursor {
         slots: &[Arc<Slot>],
         catching_up_from: Option<i64>,
     ) -> Result<usize, Error> {
-        let large_bytes = self.large_bytes(catching_up_from);
         let (mut count, mut bytes, mut missing, mut large) = (0, 0, Vec::new(), None);
-        for slot in slots.iter().take(STEP_FRAMES) {
-            let Some(added) = self.deliver(slot, catching_up_from, &mut missing) else {
+        while let Some(slot) = slots.get(count).filter(|_| count < STEP_FRAMES) {
+            let unreserved_bytes = self.hub.unreserved_bytes();
+            let size = self.deliver(slot, catching_up_from, &mut missing);
+            // A revision that needs a reservation starts a batch.
+            let Some(size) = size.filter(|size| count == 0 || size.own_bytes <= unreserved_bytes) else {
                 missing.retain(|previous| previous.slot.revision() < slot.revision());
                 large = Some(slot.revision());
                 break;
             };
+            if size.own_bytes > unreserved_bytes && self.reservation.is_none() {
+                missing = Vec::new();
+                Box::pin(self.reserve(size.own_bytes)).await?;
+                continue;
+            }
             count += 1;
-            bytes += added;
+            bytes += size.encoded_bytes;
             if bytes >= self.hub.options().batch_bytes {
                 break;
             }
         }
+        let large_bytes = if self.shares_events(catching_up_from) {
+            self.hub.options().large_bytes
+        } else {
+            self.hub.unshared_bytes()
+        };
         let Some(postponed) = self.load_prev_kvs(missing, large_bytes).await?.or(large) else { return Ok(count) };
         for id in &self.dirty {
             if let Some(watcher) = self.watchers.get_mut(id) {
@@ -111,26 +132,39 @@ impl Cursor {
         Ok(slots.partition_point(|slot| slot.revision() < postponed))
     }
 
-    /// Returns the size from which a revision is large. Streams share only the ring's events, unless they convert them.
-    fn large_bytes(&self, catching_up_from: Option<i64>) -> usize {
-        let options = self.hub.options();
-        if catching_up_from.is_none() && self.copies == 1 { options.large_bytes } else { options.unshared_bytes() }
+    /// Streams share only the ring's events, unless they convert them.
+    fn shares_events(&self, catching_up_from: Option<i64>) -> bool {
+        catching_up_from.is_none() && self.copies == 1
     }
 
-    /// Queues the events of one revision for the watchers that match them. Returns their size, without the values that
-    /// it adds to `missing`. Stops and returns `None` if the revision is large.
+    /// Drops the queued events, and waits for the memory to queue them again.
+    async fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
+        for id in self.dirty.drain(..) {
+            self.watchers.entry(id).and_modify(|watcher| watcher.pending = Vec::new());
+        }
+        let budget = self.hub.budget();
+        self.reservation = Some(budget.reserve(bytes.min(budget.total_bytes())).await.ok_or(Error::NoMemory)?);
+        Ok(())
+    }
+
+    /// Queues the events of one revision for the watchers that match them. Stops and returns `None` if the revision is
+    /// large.
     fn deliver(
         &mut self,
         slot: &Arc<Slot>,
         catching_up_from: Option<i64>,
         missing: &mut Vec<MissingPrevious>,
-    ) -> Option<usize> {
+    ) -> Option<Size> {
         if self.watchers_with_gaps(&slot.frame, catching_up_from).next().is_some() {
             return None;
         }
-        let large_bytes = self.large_bytes(catching_up_from);
+        let max_unshared_bytes = self.hub.options().max_unshared_bytes();
+        let (large_bytes, entry_bytes, own_copies) = match self.shares_events(catching_up_from) {
+            true => (self.hub.options().large_bytes, SHARED_ENTRY_BYTES, 0),
+            false => (max_unshared_bytes, UNSHARED_ENTRY_BYTES, self.copies),
+        };
         let Self { matcher, watchers, dirty, hub, history, .. } = self;
-        let (mut bytes, mut memory_bytes, compact_revision) = (0, 0, history.compact_revision());
+        let (mut bytes, mut pair_bytes, mut entries, compact_revision) = (0, 0, 0, history.compact_revision());
         for (at, event) in slot.frame.events.iter().enumerate() {
             let (mut copies, mut previous_copies) = (0, 0);
             matcher.visit(&event.key, |id| {
@@ -138,10 +172,10 @@ impl Cursor {
                 if !watcher.is_served(catching_up_from) || !watcher.wants(&slot.frame, event.kind) {
                     return;
                 }
-                if watcher.pending.is_empty() {
-                    dirty.push(id);
-                } else {
-                    memory_bytes += EVENT_WEIGHT_BYTES;
+                match watcher.pending.last() {
+                    None => dirty.push(id),
+                    // One event for each watcher is part of the watcher's own cost.
+                    Some(last) => entries += usize::from(last.revision() == slot.revision()),
                 }
                 // etcd reads the previous version at the revision before the event. That revision must not be
                 // compacted.
@@ -157,12 +191,12 @@ impl Cursor {
             let previous = event.prev.filter(|_| previous_copies > 0);
             let previous_bytes = previous.map_or(0, |revision| find_previous(hub, slot, at, revision, missing));
             bytes += copies * (EVENT_OVERHEAD_BYTES + event.kv.len()) + previous_copies * previous_bytes;
-            memory_bytes += event.kv.len() + previous_bytes;
-            if memory_bytes > large_bytes {
+            pair_bytes += event.kv.len() + previous_bytes;
+            if pair_bytes > large_bytes || entries * entry_bytes > max_unshared_bytes {
                 return None;
             }
         }
-        Some(bytes)
+        Some(Size { encoded_bytes: bytes, own_bytes: entries * entry_bytes + own_copies * pair_bytes })
     }
 
     /// Reads `prev_kv` values from the store until they fill a batch, or make their revision large. Returns the first

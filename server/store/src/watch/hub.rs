@@ -14,6 +14,9 @@ use super::ring::{Ring, Slot};
 use super::{Event, Frame, Range, Subscription};
 use crate::kv::revision::Revision;
 
+/// The limits of one stream shrink by at most this factor. Its connection's buffers then take more than its events.
+const MAX_SHRINK: usize = 16;
+
 /// Fans out events from the writer to the watch streams. Clones are cheap and refer to the same hub.
 #[derive(Debug, Clone)]
 pub struct Hub {
@@ -67,9 +70,14 @@ impl Options {
         }
     }
 
-    /// Replaces `large_bytes` for events that a stream doesn't share with others, because there may be many streams.
-    pub(crate) fn unshared_bytes(&self) -> usize {
+    /// Replaces `large_bytes` for memory that a stream doesn't share with others.
+    pub(super) fn max_unshared_bytes(&self) -> usize {
         self.large_bytes / 16
+    }
+
+    /// Leaves room to convert the unshared events to JSON.
+    fn max_unreserved_bytes(&self) -> usize {
+        4 * self.max_unshared_bytes()
     }
 }
 
@@ -251,6 +259,22 @@ impl Hub {
 
     pub(super) fn options(&self) -> &Options {
         &self.shared.options
+    }
+
+    /// Returns the size of the events that a stream may read for itself without a reservation.
+    pub(crate) fn unshared_bytes(&self) -> usize {
+        self.per_stream(self.options().max_unshared_bytes())
+    }
+
+    /// Returns the memory that a stream may take for one revision without a reservation.
+    pub(super) fn unreserved_bytes(&self) -> usize {
+        self.per_stream(self.options().max_unreserved_bytes())
+    }
+
+    /// Lowers a limit of one stream, so that the unreserved memory of all streams is at most as large as the budget.
+    pub(super) fn per_stream(&self, max_bytes: usize) -> usize {
+        let all_bytes = self.counters().streams() as usize * self.options().max_unreserved_bytes();
+        max_bytes.div_ceil(all_bytes.div_ceil(self.options().budget_bytes.max(1)).clamp(1, MAX_SHRINK))
     }
 
     pub(super) fn budget(&self) -> &Budget {

@@ -253,6 +253,28 @@ async fn unshared_copies_of_one_value_need_budget() {
     assert!(next_events(&mut synced).await[0].previous().is_some());
 }
 
+#[tokio::test(start_paused = true)]
+async fn revision_needs_budget_once_there_are_many_streams() {
+    let options = Options { watch: watch::Options::for_memory_limit(4 << 20), ..options() };
+    let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap());
+    subject.apply_all((1000..3000).map(|key| put(&key.to_string(), "")).collect());
+    let mut streams = [(); 16].map(|()| watch(&subject, ["1", "3"], 0));
+    subject.delete("1", "3");
+
+    let mut previous_values = std::collections::HashSet::new();
+    for stalled in &mut streams[..8] {
+        let events = next_events(stalled).await;
+        assert_eq!(events.len(), 2000);
+        previous_values.insert(std::ptr::from_ref(events[0].previous().unwrap()));
+    }
+    assert_eq!(previous_values.len(), 1, "streams share them");
+    assert!(matches!(next_batch(&mut streams[8]).await, Err(watch::Error::NoMemory)));
+    while streams[0].has_work() {
+        assert!(streams[0].advance().await.unwrap().is_empty());
+    }
+    assert_eq!(next_events(&mut streams[9]).await.len(), 2000);
+}
+
 #[tokio::test]
 async fn watcher_that_accepts_fragments_gets_revision_beyond_budget() {
     for watched_bytes in [usize::MAX, 0] {

@@ -53,7 +53,7 @@ impl Cursor {
 
         let mut page = Page::default();
         if !in_history || self.history.next_change(&spec.range, revision) <= revision {
-            let page_bytes = self.hub.options().unshared_bytes();
+            let page_bytes = self.hub.unshared_bytes();
             let loaded = self.load(&Pages { frame: Arc::clone(&large.frame), spec, page_bytes }, source).await?;
             let compact_revision = self.history.compact_revision();
             if in_history && compact_revision > revision {
@@ -91,6 +91,8 @@ impl Cursor {
         if first.rest.is_none() || pages.spec.fragment {
             return self.reserve_page(pages, source, first).await.map(Some);
         }
+        // The stream keeps none of the following pages without a reservation, so they needn't be small.
+        let pages = &Pages { page_bytes: self.hub.options().max_unshared_bytes(), ..pages.clone() };
         // Reading twice gives the exact size. Streams that reserved page by page could wait for each other.
         let (bytes, budget_bytes) = (self.measure(pages, first).await?, self.hub.budget().total_bytes());
         if bytes <= budget_bytes {
@@ -138,7 +140,8 @@ impl Cursor {
             bytes += self.copies * page.bytes;
             drop(page.events);
             let Some(rest) = page.rest.filter(|_| bytes <= self.hub.budget().total_bytes()) else { return Ok(bytes) };
-            page = self.read_page(pages, rest).await?;
+            let pages = pages.clone();
+            page = self.read(move |history| Ok(Page { events: Vec::new(), ..pages.read(history, rest)? })).await?;
         }
     }
 
