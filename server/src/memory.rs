@@ -34,9 +34,16 @@ pub fn spawn_purge_thread() -> io::Result<()> {
     background::spawn("memory", || {
         loop {
             thread::park_timeout(PURGE_INTERVAL);
-            // SAFETY: `mi_collect` may be called from any thread at any time, even if mimalloc isn't the global
-            // allocator.
-            unsafe { libmimalloc_sys::mi_collect(true) };
+            purge();
         }
     })
+}
+
+/// Returns mimalloc's free memory to the OS.
+pub fn purge() {
+    // mimalloc would return at once while another thread is purging.
+    static RUNNING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _running = RUNNING.lock();
+    // SAFETY: `mi_collect` may be called from any thread at any time, even if mimalloc isn't the global allocator.
+    unsafe { libmimalloc_sys::mi_collect(true) };
 }

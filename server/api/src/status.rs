@@ -126,6 +126,10 @@ pub fn no_space() -> Status {
 pub fn store(error: store::Error) -> Status {
     match error {
         store::Error::Rejected(reason) => refusal(reason),
+        store::Error::NoMemory => {
+            tracing::warn!(%error, "refusing a read");
+            Status::resource_exhausted(format!("etcdserver: {error}"))
+        }
         store::Error::Database(_)
         | store::Error::File { .. }
         | store::Error::Corrupt(_)

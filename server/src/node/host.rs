@@ -42,6 +42,7 @@ impl recovery::Host for Host<'_> {
             compaction_pause: self.config.compaction_sleep_interval,
             disk_full_gate: self.disk_full_gate.clone(),
             compaction_hashes: self.config.feature_gates.enabled(Gate::CompactHashCheck),
+            is_memory_free: memory_limit::is_free,
             watch: store::watch::Options::for_memory_limit(memory_limit::bytes()),
             ..store::Options::default()
         }

@@ -13,6 +13,9 @@ pub enum Error {
     /// The request can't be executed. The store is unchanged.
     #[error(transparent)]
     Rejected(#[from] RequestError),
+    /// A read was given up. Applying an entry never fails this way.
+    #[error("not enough memory for the response; read fewer keys at a time, or raise the member's memory limit")]
+    NoMemory,
     /// RocksDB failed. After a failed write, the process must stop, because the state in memory is newer than the
     /// stored rows.
     #[error("database operation failed")]
@@ -54,6 +57,7 @@ impl Error {
             Self::Rejected(_)
             | Self::File { .. }
             | Self::OutOfOrder { .. }
+            | Self::NoMemory
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
             | Self::Dir(_) => false,
@@ -68,6 +72,7 @@ impl Error {
             | Self::Rejected(_)
             | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
+            | Self::NoMemory
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
             | Self::Dir(_) => false,
@@ -84,6 +89,7 @@ impl Error {
             Self::Rejected(_)
             | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
+            | Self::NoMemory
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
             | Self::Dir(_) => false,

@@ -95,6 +95,11 @@ impl Store {
         Some(response)
     }
 
+    /// Fails if a read has no memory to convert its response, which takes `bytes`.
+    pub fn check_read_memory(&self, bytes: usize) -> Result<(), Error> {
+        kv::ReadMemory::new(self.shared.options.is_memory_free).reserve(bytes)
+    }
+
     /// Returns false if a large write holds the state lock. Methods that need the lock, such as [`Store::lease`], must
     /// then be called on a blocking thread.
     pub fn is_uncontended(&self) -> bool {

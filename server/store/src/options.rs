@@ -19,6 +19,8 @@ pub struct Options {
     /// Memory that the changes of one revision may take. A larger revision is stored in parts, and only its
     /// watched events stay in memory.
     pub revision_buffer_bytes: usize,
+    /// Returns whether the process can allocate this many more bytes. Large reads call it as they grow.
+    pub is_memory_free: fn(usize) -> bool,
     /// Maximum number of files that RocksDB keeps open.
     pub max_open_files: i32,
     /// Number of rows that a compaction reads at once. It removes them in smaller steps.
@@ -43,6 +45,7 @@ impl Default for Options {
             cache_bytes: 64 << 20,
             write_buffer_bytes: 16 << 20,
             revision_buffer_bytes: 4 << 20,
+            is_memory_free: |_| true,
             max_open_files: 1024,
             // Defaults of etcd's `--compaction-batch-limit` and `--compaction-sleep-interval`.
             compaction_batch_rows: 1000,

@@ -7,10 +7,13 @@ use etcd_client::{
     WatchStream,
 };
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::memory_limit::MemoryLimit;
 use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
 
 use crate::proxy::grpc_proxy::Proxy;
 
@@ -144,10 +147,35 @@ async fn streams_share_large_value() {
     check_peak(&mut cluster, 0).await;
 }
 
+/// Reads 600 values from a member that has memory for about half of them. Adds ten revisions.
+async fn check_large_reads(cluster: &Cluster) {
+    const REFUSAL: &str = "not enough memory for the response";
+    let member = &cluster.members()[0];
+    let mut kv = KvClient::connect(member.client_url()).await.unwrap().max_decoding_message_size(usize::MAX);
+    let range = |limit| RangeRequest { key: "a".into(), range_end: "z".into(), limit, ..Default::default() };
+    let refusal = kv.range(range(0)).await.map(drop).unwrap_err();
+    assert!(refusal.code() == tonic::Code::ResourceExhausted && refusal.message().contains(REFUSAL), "{refusal}");
+    assert_eq!(kv.range(range(200)).await.unwrap().into_inner().kvs.len(), 200);
+
+    let as_json = r#"{"key":"YQ==","range_end":"eg==","limit":200}"#.to_owned();
+    let response = Gateway::new(&member.endpoint()).send("POST", "/v3/kv/range", as_json).await.unwrap();
+    assert!(response.code == 429 && response.body.contains(REFUSAL), "{}", response.code);
+
+    // After a chunk of small keys, the stream asks for all others at once.
+    for key in 0..10 {
+        cluster.client().await.unwrap().put(format!("a{key}"), "", None).await.unwrap();
+    }
+    let (mut chunks, mut keys) = (kv.range_stream(range(0)).await.unwrap().into_inner(), 0);
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        keys += chunk.range_response.unwrap().kvs.len();
+    }
+    assert_eq!(keys, 610);
+}
+
 #[tokio::test]
 #[ignore = "needs root"]
-async fn member_survives_watched_deletion_that_exceeds_its_memory_limit() {
-    const DELETED_AT: i64 = 602;
+async fn member_survives_read_and_watched_deletion_that_exceed_its_memory_limit() {
+    const DELETED_AT: i64 = 612;
     let limit = MemoryLimit::new(512 << 20).unwrap();
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     limit.apply(cluster.member(0));
@@ -156,6 +184,8 @@ async fn member_survives_watched_deletion_that_exceeds_its_memory_limit() {
     for key in 0..600 {
         client.put(format!("data/{key:03}"), vec![1; VALUE_BYTES], None).await.unwrap();
     }
+
+    check_large_reads(&cluster).await;
 
     // After the restart, the watchers resume.
     for _ in 0..2 {

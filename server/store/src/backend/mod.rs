@@ -106,12 +106,22 @@ impl Batch {
 /// Receives the key and the value of a row, and returns whether to continue.
 pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
+/// Receives the size of a row. An error ends the read.
+pub type SizeCheck<'a> = dyn Fn(usize) -> Result<(), Error> + 'a;
+
 /// Read access to the backend's key-value pairs, by column family.
 pub trait View {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
     /// Returns the rows of [`Family::Key`] with these keys, in the same order. `None` stands for a missing row.
     fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error>;
+
+    /// Like [`View::rows`], with a check of each row. A snapshot that copies rows must check as it goes.
+    fn checked_rows(&self, keys: &[RowKey], check: &SizeCheck<'_>) -> Result<Vec<Option<Bytes>>, Error> {
+        let rows = self.rows(keys)?;
+        rows.iter().flatten().try_for_each(|row| check(row.len()))?;
+        Ok(rows)
+    }
 
     /// Calls `each` for the rows with `from <= key` and, if `to` is given, `key < to`, in key order. Stops when `each`
     /// returns `Break`.

@@ -22,7 +22,7 @@ use rocksdb::{
     WriteOptions,
 };
 
-use super::{Backend, Batch, Engine, Error, Family, RowKey, RowVisitor, View};
+use super::{Backend, Batch, Engine, Error, Family, RowKey, RowVisitor, SizeCheck, View};
 use crate::integrity::corruption::CorruptionTracker;
 use crate::options::Options;
 use crate::state::meta;
@@ -45,8 +45,8 @@ const INDEX_RESTART_INTERVAL: i32 = 16;
 const AUTO_ENTRY_CHARGE: usize = 0;
 /// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
 const MAX_STEPS_BEFORE_SEEK: u32 = 16;
-/// Number of rows in one multi-get.
-const MULTI_GET_ROWS: usize = 512;
+/// Number of rows in one multi-get. RocksDB splits larger ones into batches of this size.
+const MULTI_GET_ROWS: usize = 32;
 /// Number of rows that are read between two calls of [`YieldTimer::maybe_yield`], which lets other threads run.
 const ROWS_PER_YIELD_CHECK: usize = 64;
 /// Maximum size of a buffer for copies of rows, unless a single row is larger.
@@ -218,7 +218,12 @@ impl RocksBackend {
         Ok(row.map(|row| Bytes::copy_from_slice(&row)))
     }
 
-    fn rows_with(&self, keys: &[RowKey], mut options: ReadOptions) -> Result<Vec<Option<Bytes>>, Error> {
+    fn rows_with(
+        &self,
+        keys: &[RowKey],
+        mut options: ReadOptions,
+        check: &SizeCheck<'_>,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
         let family = self.family(Family::Key)?;
         // Read in storage order, regardless of the order of `keys`. Neighbouring rows share blocks, and the next wanted
         // row is often one iterator step away.
@@ -231,10 +236,12 @@ impl RocksBackend {
         let wanted = order.into_iter().map(|at| (at as usize, keys[at as usize].as_bytes()));
         let (mut arena, mut yield_timer) = (RowArena::for_rows(keys.len()), YieldTimer::start());
         let each = |at: usize, row: &[u8]| {
+            check(row.len())?;
             rows[at] = Some(arena.copy(row));
             if at.is_multiple_of(ROWS_PER_YIELD_CHECK) {
                 yield_timer.maybe_yield();
             }
+            Ok(())
         };
         if is_scattered(keys) {
             self.multi_get(family, wanted.collect(), &options, each)?;
@@ -250,7 +257,7 @@ impl RocksBackend {
         family: &ColumnFamily,
         wanted: Vec<(usize, &[u8])>,
         options: &ReadOptions,
-        mut each: impl FnMut(usize, &[u8]),
+        mut each: impl FnMut(usize, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         // Each result pins its whole block in memory, so the batch size bounds the memory use.
         for batch in wanted.chunks(MULTI_GET_ROWS) {
@@ -258,7 +265,7 @@ impl RocksBackend {
             let found = self.db.batched_multi_get_cf_opt(family, keys, true, options);
             for ((at, _), row) in batch.iter().zip(found) {
                 if let Some(row) = self.check_corruption(row)? {
-                    each(*at, &row);
+                    each(*at, &row)?;
                 }
             }
         }
@@ -271,7 +278,7 @@ impl RocksBackend {
         family: &ColumnFamily,
         wanted: impl Iterator<Item = (usize, &'k [u8])>,
         options: ReadOptions,
-        mut each: impl FnMut(usize, &[u8]),
+        mut each: impl FnMut(usize, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut stored = self.db.raw_iterator_cf_opt(family, options);
         for (at, key) in wanted {
@@ -286,7 +293,7 @@ impl RocksBackend {
                 stored.seek(key);
             }
             if let Some((_, row)) = stored.item().filter(|(stored, _)| *stored == key) {
-                each(at, row);
+                each(at, row)?;
             }
         }
         self.check_corruption(stored.status())
@@ -396,7 +403,7 @@ impl View for RocksBackend {
     fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
         match keys {
             [key] => Ok(vec![self.get(Family::Key, key.as_bytes())?]),
-            _ => self.rows_with(keys, ReadOptions::default()),
+            _ => self.rows_with(keys, ReadOptions::default(), &|_| Ok(())),
         }
     }
 
@@ -424,10 +431,14 @@ impl View for Snapshot<'_> {
     }
 
     fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
-        match keys {
-            [key] => Ok(vec![self.get(Family::Key, key.as_bytes())?]),
-            _ => self.rocks.rows_with(keys, self.options()),
-        }
+        self.checked_rows(keys, &|_| Ok(()))
+    }
+
+    fn checked_rows(&self, keys: &[RowKey], check: &SizeCheck<'_>) -> Result<Vec<Option<Bytes>>, Error> {
+        let [key] = keys else { return self.rocks.rows_with(keys, self.options(), check) };
+        let row = self.get(Family::Key, key.as_bytes())?;
+        check(row.as_ref().map_or(0, Bytes::len))?;
+        Ok(vec![row])
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {

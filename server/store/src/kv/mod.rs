@@ -7,6 +7,7 @@ mod history;
 pub mod index;
 mod pages;
 mod pinned;
+mod read_memory;
 mod response;
 pub mod revision;
 pub(crate) mod revision_blocks;
@@ -19,6 +20,7 @@ pub mod usage;
 
 pub(super) use pages::visit_page;
 pub(super) use pinned::{range, try_range};
+pub(super) use read_memory::ReadMemory;
 pub(super) use response::range_response;
 pub(super) use selection::Selection;
 pub(super) use source::{ReadSource, check_revision};

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{ReadSource, Selection, index::Index, range_response, revision::Revision, row::RowKey};
+use super::{
+    ReadSource, Selection, index::Index, range_response, read_memory::ReadMemory, revision::Revision, row::RowKey,
+};
 use crate::{
-    backend::View,
+    backend::{SizeCheck, View},
     error::{Error, RequestError},
     shared::Shared,
     state::State,
@@ -63,6 +65,7 @@ pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&PinnedRead<'_>) -> Result<
             compacted,
             generation,
             is_stale: Cell::new(false),
+            memory: ReadMemory::new(shared.options.is_memory_free),
         };
         let result = work(&pinned);
         if result.is_ok() || !pinned.is_stale.get() || attempt == MAX_ATTEMPTS {
@@ -100,6 +103,7 @@ pub(crate) struct PinnedRead<'a> {
     /// Whether the read must be retried, because a compaction has passed its revision or a snapshot has replaced the
     /// store.
     is_stale: Cell<bool>,
+    memory: ReadMemory,
 }
 
 impl PinnedRead<'_> {
@@ -140,9 +144,12 @@ impl ReadSource for PinnedRead<'_> {
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
         loop {
+            let before = selection.bytes();
             let count = self.search(selection.revision(), |state, at| {
                 selection.walk(&state.index, at, KEYS_PER_LOCK).then(|| selection.count(&state.index, at))
             })?;
+            // The response's entries will take as much again.
+            self.memory.take(selection.bytes() - before, selection.bytes())?;
             if let Some(count) = count {
                 return Ok(count);
             }
@@ -150,7 +157,11 @@ impl ReadSource for PinnedRead<'_> {
     }
 
     fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
-        rows(self.snapshot, revisions)
+        rows(self.snapshot, revisions, &|bytes| self.memory.take(bytes, 0))
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<(), Error> {
+        self.memory.reserve(bytes)
     }
 }
 
@@ -177,13 +188,13 @@ impl ReadSource for LockedRead<'_> {
     }
 
     fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
-        rows(&*self.0.backend, revisions)
+        rows(&*self.0.backend, revisions, &|_| Ok(()))
     }
 }
 
-fn rows(view: &(impl View + ?Sized), revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
+fn rows(view: &(impl View + ?Sized), revisions: &[Revision], check: &SizeCheck<'_>) -> Result<Vec<Bytes>, Error> {
     let keys: Vec<RowKey> = revisions.iter().map(|revision| RowKey::put(*revision)).collect();
-    let rows = view.rows(&keys)?;
+    let rows = view.checked_rows(&keys, check)?;
     rows.into_iter()
         .zip(&keys)
         .map(|(row, key)| row.ok_or_else(|| Error::Corrupt(format!("row {key:?} is in the index but not stored"))))

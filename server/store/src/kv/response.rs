@@ -90,8 +90,11 @@ fn rows_sorted_by_value(
     order: SortOrder,
 ) -> Result<Vec<Bytes>, Error> {
     let revisions: Vec<_> = found.iter().map(|found| found.version.modified).collect();
+    let unsorted = source.rows(&revisions)?;
+    // For the list, the sort's buffer, and the pairs of a `keys_only` response.
+    source.reserve(found.iter().map(|found| 2 * size_of::<(Bytes, Bytes)>() + found.key.len()).sum())?;
     let mut rows = Vec::with_capacity(found.len());
-    for row in source.rows(&revisions)? {
+    for row in unsorted {
         let value = row.slice_ref(parse(&row)?.value);
         rows.push((value, row));
     }

@@ -9,6 +9,7 @@ use quorate_proto::served::etcdserverpb::{
 };
 
 use super::index::{Index, KeyRange, Order, Version};
+use super::read_memory::CHECK_INTERVAL_BYTES;
 
 /// A version that a request selects.
 #[derive(Debug, Clone)]
@@ -27,6 +28,7 @@ pub(crate) struct Selection<'r> {
     /// Number of versions after which the search may end.
     max_results: usize,
     found: Vec<SelectedVersion>,
+    key_bytes: usize,
     /// Number of existing keys that were visited, including those that the filters exclude.
     walked: usize,
     /// Whether the search ended before the end of the range.
@@ -51,6 +53,7 @@ impl<'r> Selection<'r> {
             order: if backwards { Order::Descending } else { Order::Ascending },
             max_results,
             found: Vec::new(),
+            key_bytes: 0,
             walked: 0,
             is_truncated: false,
         }
@@ -77,6 +80,8 @@ impl<'r> Selection<'r> {
             return true;
         }
         let mut left = max_keys;
+        // A search in steps checks its memory between them.
+        let max_key_bytes = if max_keys == usize::MAX { usize::MAX } else { self.key_bytes + CHECK_INTERVAL_BYTES };
         let mut stopped_at = None;
         let remaining =
             self.remaining.take().unwrap_or_else(|| KeyRange::new(&self.request.key, &self.request.range_end));
@@ -84,6 +89,7 @@ impl<'r> Selection<'r> {
             self.walked += 1;
             if self.selects(&version) {
                 let key = if self.request.keys_only { Bytes::copy_from_slice(key) } else { Bytes::new() };
+                self.key_bytes += key.len();
                 self.found.push(SelectedVersion { version, key });
                 if self.found.len() >= self.max_results {
                     self.is_truncated = true;
@@ -91,7 +97,7 @@ impl<'r> Selection<'r> {
                 }
             }
             left -= 1;
-            if left == 0 {
+            if left == 0 || self.key_bytes > max_key_bytes {
                 stopped_at = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
@@ -132,6 +138,11 @@ impl<'r> Selection<'r> {
             self.walked
         };
         count as i64
+    }
+
+    /// Returns the memory of the versions that are selected so far.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of_val(&*self.found) + self.key_bytes
     }
 
     /// Returns the selected versions in the order of the search.

@@ -21,6 +21,11 @@ pub(crate) trait ReadSource {
 
     /// Returns the rows that were written at `revisions`. These must come from the index, so that the rows exist.
     fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error>;
+
+    /// Announces an allocation. Only a read that may be refused can fail.
+    fn reserve(&self, _bytes: usize) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// Returns an error if a range in a transaction can't read at `revision`. 0 means the current revision.

@@ -378,3 +378,34 @@ fn overlapping_compares_read_each_row_once() {
     assert!(subject.txn(pb::TxnRequest { compare: (1000..1100).map(compare).collect(), ..put_all(&["a"]) }).succeeded);
     assert_eq!(backend.rows_read.load(Ordering::Relaxed), 1000);
 }
+
+#[test]
+fn only_large_reads_are_refused_without_free_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options { is_memory_free: |_| false, ..options() };
+    let rocks = RocksBackend::open(dir.path(), &options).unwrap();
+    let mut subject = TestStore::new(Store::open_on(Arc::new(rocks), options).unwrap());
+    let long = "x".repeat(1 << 20);
+    subject
+        .apply_all((0..5).flat_map(|at| [put(&format!("a{at}"), &long), put(&format!("b{at}{long}"), "")]).collect());
+    let range = |key, end| pb::RangeRequest { key: bytes(key), range_end: bytes(end), ..Default::default() };
+    let keys = |key, end| pb::RangeRequest { keys_only: true, ..range(key, end) };
+
+    for large in [range("a", "b"), keys("b", "c")] {
+        assert!(matches!(subject.store.range(&large), Err(Error::NoMemory)));
+        assert_eq!(subject.store.range(&pb::RangeRequest { limit: 2, ..large }).unwrap().kvs.len(), 2);
+    }
+    assert_eq!(subject.store.range(&keys("a", "b")).unwrap().kvs.len(), 5);
+
+    let by_value = pb::RangeRequest { sort_target: pb::range_request::SortTarget::Value.into(), ..keys("a0", "a2") };
+    assert_eq!(subject.store.range(&by_value).unwrap().kvs.len(), 2);
+    let long_key = pb::RangeRequest { range_end: bytes("b1"), key: bytes("a4"), ..by_value };
+    assert!(matches!(subject.store.range(&long_key), Err(Error::NoMemory)), "the sort's memory counts");
+
+    let get = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range("a0", ""))) };
+    let mut txn = pb::TxnRequest { success: vec![get; 5], ..Default::default() };
+    assert!(matches!(subject.store.read_txn(&txn), Err(Error::NoMemory)));
+    // An entry must have the same outcome on all members.
+    txn.success.push(put_op("c", ""));
+    assert_eq!(subject.txn(txn).responses.len(), 6);
+}

@@ -9,19 +9,34 @@ use tonic::{Request, Response, Status};
 use super::{Description, Hooked, Messages, PendingCall};
 use crate::client::auth::Credentials;
 use crate::client::kv::{self, large};
+use crate::status;
+
+/// Memory of a key-value pair in the JSON gateway, apart from its base64 text.
+const JSON_PAIR_BYTES: usize = 1 << 10;
 
 /// Runs a unary RPC, and evaluates to its response and its permit. An async function would store its arguments twice.
 macro_rules! unary {
-    ($hooked:ident.$method:ident($request:ident), $rpc:literal) => {{
+    ($hooked:ident.$method:ident($request:ident), $rpc:literal $(, $check:expr)?) => {{
         let (credentials, request) = Credentials::split($request);
         let path = concat!("/etcdserverpb.KV/", $rpc);
         let mut call = PendingCall::start(&$hooked.member, credentials, Description::new(path, &request));
         call.admit().await?;
         call.may_be_slow = true;
-        let result = $hooked.service.$method(&call.credentials, request).await;
+        let result = $hooked.service.$method(&call.credentials, request).await$(.and_then($check))?;
         call.observe(result.as_ref());
         (result?, call.permit.take().map(Arc::new))
     }};
+}
+
+impl Hooked<kv::Service> {
+    /// Refuses a read whose JSON wouldn't fit into memory. The gateway buffers all of it for a slow client.
+    fn check_memory<R: large::KvResponse>(&self, response: R, is_json: bool) -> Result<R, Status> {
+        if is_json {
+            let bytes = response.pair_bytes() / 3 * 4 + response.pairs() * JSON_PAIR_BYTES;
+            self.member.store().check_read_memory(bytes).map_err(status::store)?;
+        }
+        Ok(response)
+    }
 }
 
 #[tonic::async_trait]
@@ -29,7 +44,8 @@ impl Kv for Hooked<kv::Service> {
     type RangeStreamStream = Messages<pb::RangeStreamResponse>;
 
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let (response, permit) = unary!(self.range(request), "Range");
+        let is_json = request.extensions().get::<large::InProcess>().is_some();
+        let (response, permit) = unary!(self.range(request), "Range", |response| self.check_memory(response, is_json));
         large::respond(response, permit).await
     }
 
@@ -47,7 +63,10 @@ impl Kv for Hooked<kv::Service> {
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        let (response, permit) = unary!(self.txn(request), "Txn");
+        // A write has taken effect, so it must not be reported as refused.
+        let is_json =
+            request.extensions().get::<large::InProcess>().is_some() && kv::check::is_read_only(request.get_ref());
+        let (response, permit) = unary!(self.txn(request), "Txn", |response| self.check_memory(response, is_json));
         large::respond(response, permit).await
     }
 

@@ -24,13 +24,22 @@ struct Cursor {
     /// Number of keys left until the request's `limit`; 0 if unlimited.
     limit: i64,
     chunk_keys: i64,
+    max_chunk_keys: i64,
     /// Count and header for the whole range. They come from the first chunk, and are sent with the last.
     summary: Option<(i64, Option<pb::ResponseHeader>)>,
 }
 
 pub fn start(member: Member, permit: Permit, request: pb::RangeRequest) -> Chunks {
     let limit = request.limit;
-    let cursor = Cursor { member, permit, limit, remaining: request, chunk_keys: FIRST_CHUNK_KEYS, summary: None };
+    let cursor = Cursor {
+        member,
+        permit,
+        limit,
+        remaining: request,
+        chunk_keys: FIRST_CHUNK_KEYS,
+        max_chunk_keys: MAX_CHUNK_KEYS,
+        summary: None,
+    };
     Box::pin(futures::stream::unfold(Some(cursor), |cursor| async move {
         let cursor = cursor?;
         match cursor.next().await {
@@ -41,14 +50,27 @@ pub fn start(member: Member, permit: Permit, request: pb::RangeRequest) -> Chunk
 }
 
 impl Cursor {
-    async fn next(mut self) -> Result<(pb::RangeStreamResponse, Option<Self>), Status> {
+    async fn read(&self) -> Result<Result<pb::RangeResponse, quorate_store::Error>, Status> {
         let mut request = self.remaining.clone();
         request.limit = if self.limit > 0 { self.chunk_keys.min(self.limit) } else { self.chunk_keys };
         if request.count_only {
             request.limit = self.limit;
         }
         let store = self.member.store().clone();
-        let mut part = self.member.long_reads().run(move || store.range(&request)).await?.map_err(status::store)?;
+        self.member.long_reads().run(move || store.range(&request)).await
+    }
+
+    async fn next(mut self) -> Result<(pb::RangeStreamResponse, Option<Self>), Status> {
+        let mut part = loop {
+            match self.read().await? {
+                // These values are larger than those of the last chunk.
+                Err(quorate_store::Error::NoMemory) if self.chunk_keys > 1 => {
+                    self.max_chunk_keys = (self.chunk_keys / 16).max(1);
+                    self.chunk_keys = self.max_chunk_keys;
+                }
+                result => break result.map_err(status::store)?,
+            }
+        };
         self.permit.confirm(&self.member)?;
         if self.summary.is_none() {
             let revision = part.header.as_ref().map(|header| header.revision).unwrap_or_default();
@@ -72,7 +94,7 @@ impl Cursor {
         }
         let bytes: usize = kvs.iter().map(|kv| kv.as_bytes().len()).sum();
         let mean = (bytes as i64 / sent).max(1);
-        self.chunk_keys = (self.member.limits().max_request_bytes as i64 / mean).clamp(1, MAX_CHUNK_KEYS);
+        self.chunk_keys = (self.member.limits().max_request_bytes as i64 / mean).clamp(1, self.max_chunk_keys);
         let last_key = kvs.last().map(|kv| kv.decode()).transpose();
         let last_key = last_key.map_err(|error| Status::internal(error.to_string()))?.map(|kv| kv.key);
         self.remaining.key = successor(&last_key.unwrap_or_default());
