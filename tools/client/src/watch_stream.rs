@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use quorate_proto::mvccpb::Event;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
@@ -35,6 +36,8 @@ struct Watcher {
     request: WatchCreateRequest,
     /// Whether the server has confirmed the watch.
     created: bool,
+    /// The events of a response whose last fragment is still missing.
+    fragments: Vec<Event>,
     exec: Vec<OsString>,
 }
 
@@ -89,7 +92,7 @@ impl WatchStream {
         if self.connection.is_some() {
             self.unsent.push(wrap(RequestUnion::CreateRequest(request.clone())));
         }
-        self.watchers.insert(watch_id, Watcher { request, created: false, exec });
+        self.watchers.insert(watch_id, Watcher { request, created: false, fragments: Vec::new(), exec });
     }
 
     /// Requests a progress notification for all watches. [`WatchStream::next`] returns the response.
@@ -163,7 +166,7 @@ impl WatchStream {
     }
 
     /// Routes a response to its watch, or broadcasts it if it is a stream-wide progress notification.
-    fn dispatch(&mut self, response: WatchResponse) {
+    fn dispatch(&mut self, mut response: WatchResponse) {
         let revision = response.header.map(|header| header.revision).unwrap_or_default();
         if response.watch_id == -1 && !response.created && !response.canceled {
             let updates = self.watchers.values().map(|watcher| WatchUpdate {
@@ -184,7 +187,12 @@ impl WatchStream {
             return;
         };
         if response.canceled {
-            let exec = self.watchers.remove(&id).map(|watcher| watcher.exec).unwrap_or_default();
+            let Some(Watcher { request, exec, .. }) = self.watchers.remove(&id) else { return };
+            // A member also reports a compaction if one response wouldn't fit into its memory. Fragments aren't the
+            // default, because etcd needs quadratic time to build them.
+            if response.compact_revision != 0 && !request.fragment {
+                return self.add(WatchCreateRequest { fragment: true, ..request }, exec);
+            }
             self.pending.push_back(WatchUpdate { cancel_reason: Some(reason(&response)), response, exec });
             return;
         }
@@ -193,12 +201,19 @@ impl WatchStream {
         };
         if response.created {
             watcher.created = true;
+            // After a reconnect, the member sends them again.
+            watcher.fragments.clear();
             // Pin the start revision, so that no event is missed if the connection breaks before the first one.
             if watcher.request.start_revision == 0 {
                 watcher.request.start_revision = revision + 1;
             }
             return;
         }
+        watcher.fragments.append(&mut response.events);
+        if response.fragment {
+            return;
+        }
+        response.events = std::mem::take(&mut watcher.fragments);
         let last_revision =
             response.events.iter().filter_map(|event| event.kv.as_ref()).map(|pair| pair.mod_revision).max();
         // A progress notification means that everything up to its revision was sent.
@@ -305,5 +320,31 @@ mod tests {
         watches.add(WatchCreateRequest { key: "key".into(), ..Default::default() }, Vec::new());
         let update = timeout(TEST_TIMEOUT, watches.next()).await.unwrap().unwrap();
         assert_eq!(update.response.events.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn compacted_watch_is_repeated_once_and_joins_fragments_across_reconnect() {
+        use quorate_proto::mvccpb::{Event, KeyValue};
+        let endpoints = [start(MockMember { is_partitioned: false }).await];
+        let mut watches = WatchStream::new(Client::with_defaults(&endpoints).await);
+        watches.add(WatchCreateRequest { start_revision: 7, ..Default::default() }, Vec::new());
+        let event = Event { kv: Some(KeyValue { mod_revision: 7, ..Default::default() }), ..Default::default() };
+        let part =
+            |fragment| WatchResponse { watch_id: 2, fragment, events: vec![event.clone()], ..Default::default() };
+        let compacted =
+            |watch_id| WatchResponse { watch_id, canceled: true, compact_revision: 8, ..Default::default() };
+        watches.dispatch(compacted(1));
+        for _ in 0..2 {
+            watches.dispatch(WatchResponse { watch_id: 2, created: true, ..Default::default() });
+            watches.dispatch(part(true));
+            assert!(matches!(
+                watches.watchers[&2].request,
+                WatchCreateRequest { start_revision: 7, fragment: true, .. }
+            ));
+        }
+        watches.dispatch(part(false));
+        assert_eq!(watches.pending.iter().map(|update| update.response.events.len()).collect::<Vec<_>>(), [2]);
+        watches.dispatch(compacted(2));
+        assert!(watches.pending[1].cancel_reason.is_some() && watches.watchers.is_empty());
     }
 }
