@@ -260,6 +260,14 @@ async fn root_gets_each_new_password_of_secret() {
     set.write_secret(1..2, PASSWORD);
     set.scale_up(2).await;
     assert!(set.accepts(PASSWORD).await);
+
+    // If all pods restart for the rollback, pod 0 forgets that root's password came from a Secret.
+    for password in ["rolled back", PASSWORD] {
+        set.scale_down(0).await;
+        set.write_secret(1..2, password);
+        set.scale_up(2).await;
+        assert!(set.accepts(password).await);
+    }
 }
 
 #[tokio::test]
@@ -277,11 +285,28 @@ async fn returning_pod_keeps_password_that_was_set_after_secret_changed() {
     let options = ConnectOptions::new().with_user("root", "missed");
     let mut client = Client::connect([set.client_url(0)], Some(options)).await.unwrap();
     client.user_change_password("root", "by a client").await.unwrap();
-    set.stop(0).await;
+
+    // All pods restart. An invalid file keeps pod 0 from checking the password until pod 2 has asked it.
+    set.scale_down(0).await;
+    set.replicas.store(3, Ordering::SeqCst);
     set.start(0..1);
-    set.wait_for_log(0, "root's password differs").await;
-    set.scale_up(3).await;
+    set.wait_for_log(0, "restarting local member").await;
+    set.write_secret(0..1, "");
+    set.start(2..3);
+    set.wait_for_log(2, "waiting for the other pods to check").await;
+    set.write_secret(0..1, PASSWORD);
+    set.wait_until_ready().await;
     assert!(set.accepts("by a client").await);
+
+    // Both pods find a new Secret. They wait neither for each other, nor for pod 1, which is still down.
+    set.scale_down(0).await;
+    set.replicas.store(3, Ordering::SeqCst);
+    set.write_secret(0..3, "new to all");
+    set.start(0..1);
+    set.start(2..3);
+    set.wait_until_ready().await;
+    assert!(set.accepts("new to all").await);
+    assert!(set.pods.values().all(|pod| !pod.log().contains("hasn't checked root's password")));
 }
 
 #[tokio::test]

@@ -2,10 +2,11 @@
 //!
 //! Only a change counts. Clients may rely on a password that differs from the file, and the kubelets update their
 //! copies of a Secret at different times. Each volume records a hash of the file, to detect a change across a restart.
+//! If root has the file's password, that is root's own hash.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use bytes::Bytes;
@@ -31,6 +32,11 @@ const OVERRIDDEN_PATH: &str = "/quorate/root-password-overridden";
 const SALT_BYTES: usize = 29;
 /// How often a pod asks the others where an unknown password came from. The pod that set it may still be verifying it.
 const PEER_CHECKS: usize = 10;
+/// The response at [`OVERRIDDEN_PATH`] before the first sync. It isn't a 503, which a pod also sends while it has no
+/// member, and so no reason to be waited for.
+const NOT_SYNCED: &[u8] = b"not synced";
+/// How long a starting pod waits for others that respond, but can't sync, as with an invalid file or in a partition.
+const PEER_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct PasswordFile {
@@ -38,7 +44,8 @@ pub struct PasswordFile {
     /// The salt of root's last password that came from this file, or from another pod's. That pod may be gone, as after
     /// the rollback of a rolling update.
     salt: Arc<Mutex<Bytes>>,
-    /// A [`fingerprint`], if root's password differs from a version of the file that this pod already knew.
+    /// The salt of root's password at the last sync. A [`fingerprint`] follows if that password differs from a version
+    /// of the file that this pod already knew. Empty while this pod asks the others, so that none waits for it.
     overridden: Arc<Mutex<Bytes>>,
 }
 
@@ -46,7 +53,7 @@ impl PasswordFile {
     /// Fails unless the file has a valid password.
     pub fn new(path: PathBuf) -> Result<Self, Error> {
         root_password::read(&path)?;
-        Ok(Self { path, salt: Arc::default(), overridden: Arc::default() })
+        Ok(Self { path, salt: Arc::default(), overridden: Arc::new(Mutex::new(Bytes::from_static(NOT_SYNCED))) })
     }
 
     pub fn peer_route(&self) -> Router {
@@ -148,53 +155,81 @@ impl<'a> PasswordSync<'a> {
         if applies {
             auth::Service::new(self.member.clone()).set_root_password(&password).await?;
         }
-        if was_changed != Some(false) {
-            self.record(&password).await?;
-        }
         let hash = self.root_hash();
         let is_in_effect = self.member.authenticator().verify(&password, &hash).await?;
         if is_in_effect {
+            self.record(&String::from_utf8_lossy(&hash));
             *self.file.salt.lock() = salt_of(&hash);
         } else {
+            if was_changed != Some(false) {
+                self.record(&self.member.authenticator().hash(password.clone()).await?);
+            }
             tracing::warn!(
                 "root's password differs from --root-password-file. Unless the Secret has just changed, put root's \
                  password or a new one into it: root gets the Secret's password whenever that changes"
             );
         }
         let is_overridden = !is_in_effect && was_changed.is_some();
-        *self.file.overridden.lock() = if is_overridden { fingerprint(&password, &hash) } else { Bytes::new() };
+        let suffix = if is_overridden { fingerprint(&password, &hash) } else { Bytes::new() };
+        *self.file.overridden.lock() = Bytes::from([&salt_of(&hash)[..], &suffix[..]].concat());
         self.peer_checks_left = if is_in_effect { 0 } else { PEER_CHECKS };
         self.synced = Some((password, hash));
         Ok(())
     }
 
     /// Only logs a failed write, because a member must also run on a full disk.
-    async fn record(&self, password: &str) -> Result<(), Status> {
-        let hash = self.member.authenticator().hash(password.to_owned()).await?;
-        if let Err(error) = self.data_dir.record_password_hash(&hash) {
+    fn record(&self, hash: &str) {
+        if !self.is_recorded(hash.as_bytes())
+            && let Err(error) = self.data_dir.record_password_hash(hash)
+        {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot record the hash of --root-password-file");
         }
-        Ok(())
+    }
+
+    fn is_recorded(&self, hash: &[u8]) -> bool {
+        self.data_dir.password_hash().is_some_and(|recorded| recorded.as_bytes() == hash)
     }
 
     /// Returns the salt of root's password, if any pod knows that it comes from a version of the Secret.
     async fn salt_known_to_peer(&self) -> Option<Bytes> {
         let salt = Some(salt_of(&self.root_hash())).filter(|salt| !salt.is_empty())?;
-        self.any_peer_responds(SALT_PATH, &salt).await.then_some(salt)
+        self.ask_peers(SALT_PATH).await.contains(&salt).then_some(salt)
     }
 
     /// Returns whether a client has changed root's password after other pods got this version of the Secret.
     async fn is_overridden(&self, password: &str) -> Result<bool, Status> {
-        self.member.raft().read_barrier().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let differs = self.any_peer_responds(OVERRIDDEN_PATH, &fingerprint(password, &self.root_hash())).await;
-        Ok(differs && self.salt_known_to_peer().await.is_none())
+        *self.file.overridden.lock() = Bytes::new();
+        let (started, mut backoff) = (Instant::now(), RETRY_BACKOFF);
+        loop {
+            self.member.raft().read_barrier().await.map_err(|error| Status::unavailable(error.to_string()))?;
+            let hash = self.root_hash();
+            // The password is from this pod's previous file. After a restart of all pods, no other one knows that.
+            if self.is_recorded(&hash) {
+                return Ok(false);
+            }
+            let responses = self.ask_peers(OVERRIDDEN_PATH).await;
+            if responses.iter().any(|body| body.ends_with(&fingerprint(password, &hash))) {
+                return Ok(self.salt_known_to_peer().await.is_none());
+            }
+            if responses.iter().all(|body| body.is_empty() || body.starts_with(&salt_of(&hash))) {
+                return Ok(false);
+            }
+            if started.elapsed() >= PEER_SYNC_TIMEOUT {
+                tracing::warn!("another pod hasn't checked root's password in time; applying the changed Secret");
+                return Ok(false);
+            }
+            tracing::info!("the Secret has changed; waiting for the other pods to check root's password");
+            backoff.wait().await;
+        }
     }
 
-    async fn any_peer_responds(&self, path: &'static str, body: &Bytes) -> bool {
+    /// Returns the bodies of the successful responses, including this pod's.
+    async fn ask_peers(&self, path: &'static str) -> Vec<Bytes> {
         let (members, timeout) = (self.member.raft().status().members, self.member.raft().fetch_timeout());
         let urls = members.iter().flat_map(|member| &member.peer_urls);
         let requests = urls.map(|url| fetch::get(self.dial, url, path, timeout));
-        futures::future::join_all(requests).await.iter().flatten().any(|response| response.body() == body)
+        let responses = futures::future::join_all(requests).await.into_iter().flatten();
+        responses.filter(|response| response.status().is_success()).map(http::Response::into_body).collect()
     }
 
     fn root_hash(&self) -> Bytes {
