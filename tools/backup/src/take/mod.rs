@@ -138,8 +138,11 @@ async fn check_existing(
     if !spec.is_idempotent {
         transfer::check_parts(store, &existing.manifest).await?;
     }
-    if !spec.accepts_older() && !has_current_auth(store, &existing.manifest, spec, file).await? {
-        return Err(already_exists(existing.manifest));
+    if !spec.accepts_older() {
+        let live_auth = source::live_auth(spec).await;
+        if !has_current_auth(store, &existing.manifest, spec, live_auth, file).await? {
+            return Err(already_exists(existing.manifest));
+        }
     }
     Ok(existing)
 }
@@ -150,9 +153,9 @@ async fn has_current_auth(
     store: &dyn ObjectStore,
     manifest: &Manifest,
     spec: &BackupSpec<'_>,
+    live: Option<AuthState>,
     file: &Path,
 ) -> Result<bool, Error> {
-    let live = source::live_auth(spec).await;
     if live == Some(AuthState::INITIAL) {
         return Ok(true);
     }
@@ -255,12 +258,13 @@ fn remove_spool_file(path: &Path) {
 #[cfg(test)]
 mod tests {
     use object_store::ObjectStoreExt;
+    use object_store::local::LocalFileSystem;
     use object_store::memory::InMemory;
 
     use super::*;
     use crate::manifest::Compression;
 
-    async fn upload(store: &InMemory, attempt: &str) -> Manifest {
+    async fn upload(store: &dyn ObjectStore, attempt: &str) -> Manifest {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), [7; 4096]).unwrap();
         let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
@@ -312,6 +316,26 @@ mod tests {
         ] {
             assert_eq!(take(&store, &other, &stop).await.unwrap_err().reason(), Reason::BackupExists);
         }
+    }
+
+    /// `Ok(false)` would be reported as `BackupExists`.
+    #[tokio::test]
+    async fn auth_comparison_reports_corrupt_part_and_store_error() {
+        let (members, dir) = (ClusterAccess::default(), tempfile::tempdir().unwrap());
+        let store = LocalFileSystem::new_with_prefix(dir.path()).unwrap();
+        let (manifest, spec) = (upload(&store, "one").await, spec(&members, dir.path()));
+        let live = Some(AuthState { is_enabled: true, revision: 4 });
+        let parts = dir.path().join("backups/id/one");
+
+        std::fs::write(parts.join("00000"), [8; 4096]).unwrap();
+        let compared = has_current_auth(&store, &manifest, &spec, live, &dir.path().join("first.db")).await;
+        assert_eq!(compared.unwrap_err().reason(), Reason::BackupDamaged);
+
+        // Opening the part now fails with ENOTDIR.
+        std::fs::remove_dir_all(&parts).unwrap();
+        std::fs::write(&parts, "").unwrap();
+        let compared = has_current_auth(&store, &manifest, &spec, live, &dir.path().join("second.db")).await;
+        assert_eq!(compared.unwrap_err().reason(), Reason::StoreUnavailable);
     }
 
     #[tokio::test]
