@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_client::{Client, LeaseKeepAliveStream, LeaseKeeper, PutOptions};
+use etcd_client::{Client, ConnectOptions, LeaseKeepAliveStream, LeaseKeeper, Permission, PutOptions};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::wait::{self, Check};
@@ -94,6 +94,49 @@ async fn keepalive_sent_during_server_pause_renews_lease() {
     cluster.member(0).running().unwrap().resume().unwrap();
     assert_eq!(leased.next_ttl().await, TTL_S);
     leased.assert_exists().await;
+}
+
+#[tokio::test]
+async fn keepalives_succeed_during_auth_changes_until_permission_is_revoked() {
+    const LONG_TTL_S: i64 = 600;
+    const IN_FLIGHT: usize = 50;
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let mut admin = cluster.client().await.unwrap();
+    admin.role_add("locking").await.unwrap();
+    admin.role_grant_permission("locking", Permission::read_write("lock")).await.unwrap();
+    for (name, role) in [("root", "root"), ("alice", "locking")] {
+        admin.user_add(name, "secret", None).await.unwrap();
+        admin.user_grant_role(name, role).await.unwrap();
+    }
+    admin.user_add("bob", "secret", None).await.unwrap();
+    admin.auth_enable().await.unwrap();
+    let log_in = async |name: &str| {
+        Client::connect(cluster.endpoints(), Some(ConnectOptions::new().with_user(name, "secret"))).await.unwrap()
+    };
+    let mut root = log_in("root").await;
+    let mut leased = LeasedKey::create(log_in("alice").await, LONG_TTL_S).await;
+
+    for _ in 0..30 {
+        let change = async {
+            root.role_add("other").await.unwrap();
+            root.user_grant_role("bob", "other").await.unwrap();
+            root.role_delete("other").await.unwrap();
+        };
+        let renew = async {
+            for _ in 0..IN_FLIGHT {
+                leased.keeper.keep_alive().await.unwrap();
+            }
+            for _ in 0..IN_FLIGHT {
+                assert_eq!(leased.next_ttl().await, LONG_TTL_S);
+            }
+        };
+        tokio::join!(change, renew);
+    }
+
+    root.user_revoke_role("alice", "locking").await.unwrap();
+    leased.keeper.keep_alive().await.unwrap();
+    let error = leased.responses.message().await.unwrap_err();
+    assert!(error.to_string().contains("permission denied"), "{error}");
 }
 
 /// etcd would reset the lease to its full TTL on every restart.

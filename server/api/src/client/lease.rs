@@ -82,6 +82,8 @@ async fn renew(
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let caller = member.identify(credentials).await?;
     let registry = member.store().auth();
+    // Any user or role may have changed since `identify`. An error would end the stream, with all its leases.
+    let caller = member.authenticator().at_revision(credentials, caller, registry.revision());
     let authorize = move |store: &Store| {
         caller.check_authenticated(&registry)?;
         if registry.enabled() {

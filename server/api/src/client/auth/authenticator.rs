@@ -107,6 +107,13 @@ impl Authenticator {
         Ok(self.certificate_user(credentials, &registry))
     }
 
+    /// Moves a caller that was just identified to the auth revision at which its permissions will be checked. Only a
+    /// JWT has a revision of its own, which it keeps.
+    pub fn at_revision(&self, credentials: &Credentials, caller: Caller, revision: u64) -> Caller {
+        let has_jwt = self.jwt.is_some() && credentials.token.is_some();
+        if has_jwt || caller.revision == 0 { caller } else { Caller { revision, ..caller } }
+    }
+
     /// Identifies the caller by its client certificate alone. The result is anonymous if that isn't possible.
     pub fn certificate_user(&self, credentials: &Credentials, registry: &AuthStore) -> Caller {
         match &credentials.common_name {
@@ -216,4 +223,24 @@ impl Authenticator {
 fn random_letters() -> String {
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     (0..TOKEN_LETTERS).map(|_| char::from(LETTERS[rand::random_range(0..LETTERS.len())])).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identified_caller_moves_to_later_auth_revision_unless_anonymous() {
+        let settings =
+            Settings { client_cert_auth: true, bcrypt_cost: 4, token: AuthToken::Simple, token_ttl: Duration::MAX };
+        let authenticator = Authenticator::new(&settings).unwrap();
+        let alice = |revision| Caller { name: "alice".to_owned(), revision };
+        for credentials in [
+            Credentials { token: Some("token.1".to_owned()), ..Credentials::default() },
+            Credentials { common_name: Some("alice".into()), ..Credentials::default() },
+        ] {
+            assert_eq!(authenticator.at_revision(&credentials, alice(4), 5), alice(5));
+        }
+        assert_eq!(authenticator.at_revision(&Credentials::default(), Caller::default(), 5), Caller::default());
+    }
 }
