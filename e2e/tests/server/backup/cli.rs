@@ -260,6 +260,31 @@ async fn repeated_restore_fails_for_newer_backup_of_unknown_source_and_for_lost_
 }
 
 #[tokio::test]
+async fn repeated_restore_of_unknown_source_fails_for_older_backup_while_database_is_kept() {
+    let cluster = start_member().await;
+    let fixture = with_backup(&cluster).await;
+    put(&cluster).await;
+    fixture.succeeds(&format!("take --id=second {}", endpoints(&cluster))).await;
+    for bump in ["", "--bump-revision=100 --mark-compacted"] {
+        let mut target = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+        let member_dir = target.member(0).data_dir().join("member");
+        let [older, same] = ["first", "second"].map(|id| format!("restore --id={id} {bump} {}", target_flags(&target)));
+        fixture.succeeds(&same).await;
+        // As after a restore by release 0.1.2.
+        std::fs::remove_file(member_dir.join("restored-from")).unwrap();
+        fixture.fails(&older, "MemberExists").await;
+
+        target.launch_all().await.unwrap();
+        put(&target).await;
+        target.kill_all().unwrap();
+        fixture.fails(&older, "MemberExists").await;
+        fixture.succeeds(&same).await;
+        std::fs::remove_file(member_dir.join("snap/db.before-import")).unwrap();
+        assert!(fixture.succeeds(&older).await["warning"].is_string());
+    }
+}
+
+#[tokio::test]
 async fn repeated_take_and_restore_notice_authentication() {
     let (cluster, target) = (start_member().await, unstarted());
     let (fixture, mut client) = (with_backup(&cluster).await, cluster.client().await.unwrap());

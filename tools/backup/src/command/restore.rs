@@ -91,11 +91,12 @@ impl Restore {
     /// otherwise returns a warning.
     pub async fn check_unrecorded(&self, access: &StoreAccess) -> Result<Option<&'static str>, Error> {
         let Some(restore) = self.member.unrecorded_restore() else { return Ok(None) };
+        let is_pitr = self.choice.recovery_target().is_some();
         // A start script must also work after the store or the backup is gone.
         if let Some(id) = &self.choice.id
             && let Ok(store) = access.open()
             && let Ok(Ok(manifest)) = tokio::time::timeout(MANIFEST_TIMEOUT, catalogue::read(&*store, id)).await
-            && restore.precedes(&manifest)
+            && (restore.precedes(&manifest) || (!is_pitr && restore.differs_from(&manifest, self.bump_revision)))
         {
             return Err(Error::MemberExists(self.member.data_dir.clone()));
         }

@@ -16,10 +16,13 @@ use quorate_restore::Cluster;
 use serde::{Deserialize, Serialize};
 
 use super::auth::AuthOptions;
+use crate::contents;
 use crate::manifest::Manifest;
 
 /// File in `member/` with a [`Provenance`] as JSON. Servers ignore it, so it outlasts imports and member replacements.
 const FILE: &str = "restored-from";
+/// Where the restored database is in `member/`, before and after its import.
+const DATABASES: [&str; 2] = ["snap/db", "snap/db.before-import"];
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
 
 /// The flags that select the data, without credentials. The source itself isn't asked, because it may be gone or have
@@ -93,13 +96,30 @@ pub(super) fn has_data(member_dir: &Path) -> bool {
 pub struct UnrecordedRestore {
     cluster_id: u64,
     time: Timestamp,
+    /// The revision of the restored database, if that still exists unchanged.
+    revision: Option<i64>,
 }
 
 impl UnrecordedRestore {
     pub(super) fn find(member_dir: &Path, cluster: &Cluster) -> Option<Self> {
         let modified = fs::metadata(raft_snapshot(member_dir, cluster.members.len())).ok()?.modified().ok()?;
-        let restore = Self { cluster_id: cluster.id, time: modified.try_into().ok()? };
-        (!member_dir.join(FILE).exists()).then_some(restore)
+        if member_dir.join(FILE).exists() {
+            return None;
+        }
+        let revision =
+            DATABASES.iter().find_map(|name| restored_revision(&member_dir.join(name), cluster.members.len()));
+        Some(Self { cluster_id: cluster.id, time: modified.try_into().ok()?, revision })
+    }
+
+    /// Returns whether a restore of the backup without PITR is known to end at another revision. Comparing hashes would
+    /// scan the database before every start.
+    pub fn differs_from(&self, backup: &Manifest, bump_revision: Option<u64>) -> bool {
+        // A bump counts from the last row, which a compaction may have removed.
+        if bump_revision.is_some() && (backup.keys == 0 || backup.compact_revision >= backup.revision) {
+            return false;
+        }
+        let expected = backup.revision.saturating_add_unsigned(bump_revision.unwrap_or(0));
+        self.revision.is_some_and(|revision| revision != expected)
     }
 
     /// Returns whether the backup is newer, and so wasn't the source. That is expected for the restored cluster's own
@@ -121,6 +141,16 @@ fn matches_without_source(member_dir: &Path, cluster: &Cluster) -> bool {
 /// Returns the path of the Raft snapshot of term 1. Only a restore writes one: the first election starts term 2.
 fn raft_snapshot(member_dir: &Path, members: usize) -> PathBuf {
     member_dir.join(format!("snap/0000000000000001-{members:016x}.snap"))
+}
+
+/// Returns the revision of a database that has applied only the restore's own entries, one for each member.
+fn restored_revision(database: &Path, members: usize) -> Option<i64> {
+    let database = Reader::open(database).ok()?;
+    let index = database.bucket(b"meta").ok()??.get(b"consistent_index").ok()??;
+    if index[..] != (members as u64).to_be_bytes() {
+        return None;
+    }
+    Some(contents::of(&database).ok()?.revision)
 }
 
 fn restored_voters(member_dir: &Path, members: usize) -> Option<Vec<u64>> {
