@@ -195,7 +195,12 @@ impl Kubernetes {
 
     /// Applies a manifest with server-side apply, and takes over fields that other managers have set.
     pub async fn apply(&self, manifest: &str) -> Result<String, Error> {
-        let arguments = ["apply", "--server-side", "--force-conflicts", "--filename=-"];
+        self.apply_with(&[], manifest).await
+    }
+
+    /// Like [`Self::apply`], with further flags for kubectl.
+    pub(super) async fn apply_with(&self, flags: &[&str], manifest: &str) -> Result<String, Error> {
+        let arguments = [&["apply", "--server-side", "--force-conflicts", "--filename=-"][..], flags].concat();
         self.kubectl_with_input(&arguments, manifest).await?.success()
     }
 

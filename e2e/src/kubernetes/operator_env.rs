@@ -172,8 +172,7 @@ impl OperatorEnv {
 
     /// Like [`Kubernetes::apply`], but in the namespace.
     pub async fn apply(&self, manifest: &str) -> Result<String, Error> {
-        let arguments = ["apply", "--namespace", self.namespace, "--server-side", "--force-conflicts", "--filename=-"];
-        self.kubernetes.kubectl_with_input(&arguments, manifest).await?.success()
+        self.kubernetes.apply_with(&["--namespace", self.namespace], manifest).await
     }
 
     /// Returns the CPU time and memory that the operator's process has used.
