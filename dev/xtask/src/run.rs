@@ -23,6 +23,10 @@ impl Failure {
 pub fn command<A: AsRef<OsStr>>(paths: &Paths, binary: impl AsRef<OsStr>, arguments: &[A]) -> Command {
     let mut command = Command::new(binary);
     command.args(arguments).current_dir(&paths.checkout);
+    // In a Git hook, these would point the tests' temporary repositories at the user's.
+    for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR"] {
+        command.env_remove(name);
+    }
     command
 }
 

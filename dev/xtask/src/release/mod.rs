@@ -239,13 +239,14 @@ mod tests {
             files::write(&dir.join("bin/release").join(name), text).unwrap();
         }
         let run = |command: &mut Command| command.current_dir(dir).env("TAG", tag).status().unwrap().success();
-        assert!(run(Command::new("sh").args(["-c", PREPARE])));
+        let paths = Paths::find().unwrap();
+        assert!(run(&mut run::command(&paths, "sh", &["-c", PREPARE])));
         if let Some(file) = corrupt_file {
             files::write(&dir.join("bin/release").join(file), "other").unwrap();
         }
         let path = std::env::var("PATH").unwrap();
-        let mut script = Command::new(Paths::find().unwrap().checkout.join("dev/scripts/publish"));
-        script.arg("registry.test/q").env("PATH", format!("{}:{path}", dir.join("binaries").display()));
+        let mut script = run::command(&paths, paths.checkout.join("dev/scripts/publish"), &["registry.test/q"]);
+        script.env("PATH", format!("{}:{path}", dir.join("binaries").display()));
         let succeeded = run(script.env_remove("REGISTRY_PASSWORD"));
         (succeeded, std::fs::read_to_string(notes).unwrap_or_default())
     }
