@@ -63,7 +63,7 @@ fn documentation(paths: &Paths) -> Command {
 /// Applies clippy's suggestions, writes the generated CRDs, the operator's reference page, the schema of a chart and
 /// the transcripts, and formats the code.
 pub fn fix(paths: &Paths) -> Result<(), Failure> {
-    version::write_charts(paths)?;
+    version::write_copies(paths)?;
     clippy(paths, &["--fix", "--allow-dirty", "--allow-staged"])?;
     let operator = ["run", "--bin", "quorate-operator", "--"];
     for dir in ["crds", "charts/quorate-operator/files/crds"] {

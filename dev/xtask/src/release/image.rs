@@ -93,6 +93,9 @@ impl<'a> Registry<'a> {
                 "REGISTRY={text} must be a host with an optional port and path, such as registry.example/team"
             )));
         }
+        if address == "docker.io" || address.ends_with(".docker.io") {
+            return Err(Failure(format!("Docker Hub can't store {name}/quorate/quorate: choose another REGISTRY")));
+        }
         if name == REGISTRY {
             eprintln!("{REGISTRY} without an account is only the default name: writing only the archives");
             return Ok(None);
@@ -225,7 +228,7 @@ mod tests {
             Ok(Some(Registry { name: "localhost.test/a", is_local: false }))
         );
         assert_eq!(Registry::parse("ghcr.io"), Ok(None));
-        for text in ["team", "team/a.b", "https://registry.test"] {
+        for text in ["team", "team/a.b", "https://registry.test", "docker.io/team"] {
             assert!(Registry::parse(text).is_err(), "{text}");
         }
     }

@@ -55,6 +55,10 @@ enum Compression {
 }
 
 impl Release {
+    fn short_commit(&self) -> &str {
+        &self.commit[..self.commit.len().min(9)]
+    }
+
     /// Reads the version and the commit of the checkout.
     fn from_checkout(paths: &Paths, dir: PathBuf, compression: Compression) -> Result<Release, Failure> {
         let git = |arguments: &[&str]| run::output(run::command(paths, "git", arguments));
@@ -80,9 +84,12 @@ impl Release {
 
 /// Builds all files of a release in `dir`, with the binaries of these builds.
 pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir: PathBuf) -> Result<(), Failure> {
-    version::check(paths)?;
+    let is_for_tests = matches!(builds, [Build::Development]);
+    if !is_for_tests {
+        version::check_release(paths)?;
+    }
     image::check_user_ids(paths)?;
-    let compression = if matches!(builds, [Build::Development]) { Compression::Fast } else { Compression::Small };
+    let compression = if is_for_tests { Compression::Fast } else { Compression::Small };
     let release = Release::from_checkout(paths, dir, compression)?;
     // Start empty, so that no stale artifact ends up in this release.
     let work = release.dir.join("work");
@@ -109,11 +116,11 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir
 /// Builds the images for this machine without PGO, as archives in `bin/images-release/`, and pushes them to `registry`.
 pub fn host_images(paths: &Paths, registry: Option<&str>) -> Result<(), Failure> {
     let registry = registry.map(image::Registry::parse).transpose()?.flatten();
-    version::check(paths)?;
+    version::check_release(paths)?;
     image::check_user_ids(paths)?;
     let release = Release::from_checkout(paths, paths.bin().join("images-release"), Compression::Fast)?;
     let names: Vec<_> = build::all().into_iter().filter(|name| *name != "kubectl-quorate").collect();
-    let binaries = build::compile(paths, Build::Release(Arch::HOST), &names)?;
+    let binaries = compile_without_pgo(paths, &release, Arch::HOST, &names)?;
     let work = release.dir.join("work");
     image::remove_dir(paths, &release.dir)?;
     strip(paths, Arch::HOST, binaries, &work)?;
@@ -142,16 +149,20 @@ fn compile(
         // Don't embed the commit in development builds, or every commit would recompile the server.
         Build::Development => build::compile(paths, build, &build::all())?,
         Build::Release(_) => {
-            let commit = &release.commit[..release.commit.len().min(9)];
-            let mut cargo = build.command(paths)?;
-            cargo.env(build::COMMIT_VARIABLE, commit);
             let others: Vec<_> = build::all().into_iter().filter(|name| *name != "etcd").collect();
-            let mut binaries = build::executables(&build::messages(cargo, &others)?);
-            binaries.push(pgo::Server { paths, arch, commit: Some(commit) }.build(profiles, &release.dir)?);
+            let mut binaries = compile_without_pgo(paths, release, arch, &others)?;
+            binaries
+                .push(pgo::Server { paths, arch, commit: Some(release.short_commit()) }.build(profiles, &release.dir)?);
             binaries
         }
     };
     strip(paths, arch, binaries, work)
+}
+
+fn compile_without_pgo(paths: &Paths, release: &Release, arch: Arch, names: &[&str]) -> Result<Vec<PathBuf>, Failure> {
+    let mut cargo = Build::Release(arch).command(paths)?;
+    cargo.env(build::COMMIT_VARIABLE, release.short_commit());
+    Ok(build::executables(&build::messages(cargo, names)?))
 }
 
 /// Returns a directory of copies without debug info. The build ID is removed too, because it hashes debug info that
