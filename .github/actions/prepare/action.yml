@@ -14,6 +14,10 @@ runs:
       with:
         go-version: "1.26"
         cache: false
+    # Without micromamba, the tests compile Kubernetes, helm and the cargo tools.
+    - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
+      with:
+        init-shell: none
     # Workspace crates are still rebuilt, because the checkout is newer than the cache.
     - uses: actions/cache@5a3ec84eff668545956fd18022155c47e93e2684 # v4.2.3
       with:

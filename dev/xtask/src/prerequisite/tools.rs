@@ -132,6 +132,12 @@ pub fn build(paths: &Paths, names: &[&str]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Links only the tools of these groups in `dir`. They must have been built.
+pub fn link_subset(paths: &Paths, names: &[&str], dir: &Path) -> Result<(), Failure> {
+    let mut tools = GROUPS.iter().filter(|group| names.contains(&group.name)).flat_map(|group| group.tools);
+    tools.try_for_each(|(name, _)| run::link(&paths.tools().join(name), dir, name))
+}
+
 fn build_group(paths: &Paths, group: &Group) -> Result<PathBuf, Failure> {
     let module = paths.checkout.join("e2e/tools").join(group.module);
     let dir = paths.cache.join("tools").join(format!("{}-{}", group.name, cache_key(&module, group)?));

@@ -16,6 +16,8 @@ use crate::run::Failure;
 
 /// The binaries that have unit tests.
 const TESTED_BINARIES: [&str; 3] = ["etcdutl", "quorate-bench", "xtask"];
+/// The groups of tools that `make test` builds.
+const BASIC_TOOLS: [&str; 2] = ["bbolt", "etcd"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Group {
@@ -137,7 +139,7 @@ impl Group {
     pub fn prepare_tools(self, paths: &Paths) -> Result<(), Failure> {
         match self {
             _ if !self.starts_processes() => Ok(()),
-            Group::ProcessesBasic | Group::Emulated => tools::build(paths, &["bbolt", "etcd"]),
+            Group::ProcessesBasic | Group::Emulated => tools::build(paths, &BASIC_TOOLS),
             Group::Smoke => tools::build(paths, &smoke::TOOLS).and_then(|()| debian::build(paths)),
             _ => tools::build(paths, &[]),
         }
@@ -155,6 +157,12 @@ impl Group {
             images::kubeadm(paths)?;
         }
         match self {
+            Group::ProcessesBasic => {
+                // CI has more tools, and would otherwise pass a test that fails in a newcomer's `make test`.
+                let directory = paths.tools().join("basic");
+                tests.env("QUORATE_TOOLS", &directory);
+                tools::link_subset(paths, &BASIC_TOOLS, &directory)
+            }
             Group::ProcessesExtra | Group::Processes => {
                 clients::build(paths)?;
                 schemathesis::build(paths)?;
