@@ -118,8 +118,12 @@ fn command(paths: &Paths, binary: &Path, group: Group) -> Command {
     }
     if group.starts_processes() {
         // Choose how many e2e tests run in parallel. Each starts up to three members, so three tests keep two CPUs
-        // busy. Tests of these groups wait more, so four fit.
-        let at_once = if matches!(group, Group::ProcessesBasic | Group::Smoke | Group::Kubernetes) { "4" } else { "3" };
+        // busy. Tests of some groups wait more.
+        let at_once = match group {
+            Group::Smoke => "5",
+            Group::ProcessesBasic | Group::Kubernetes => "4",
+            _ => "3",
+        };
         nextest.arg("--test-threads").arg(std::env::var("QUORATE_E2E_AT_ONCE").unwrap_or_else(|_| at_once.to_owned()));
         // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames
         // of tokio.
