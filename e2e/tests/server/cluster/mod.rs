@@ -8,6 +8,7 @@ pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod priority;
 pub(crate) mod removal;
+mod serializable;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

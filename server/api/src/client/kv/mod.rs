@@ -9,6 +9,7 @@ pub(crate) mod range_stream;
 pub(crate) mod read_timer;
 
 use std::pin::pin;
+use std::time::Duration;
 
 use opentelemetry::KeyValue;
 use quorate_machine::{background, threads};
@@ -25,6 +26,9 @@ use super::auth::Credentials;
 use super::member::Member;
 use crate::status;
 
+/// How long a serializable read waits for its revision. It must also get a response without a quorum.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub struct Service {
     member: Member,
     reads: ReadTimer,
@@ -35,6 +39,18 @@ impl Service {
         Self { member, reads }
     }
 
+    /// Waits until the store is recent enough for a read at `revision`.
+    async fn prepare_read(&self, is_serializable: bool, revision: i64) -> Result<(), Status> {
+        let raft = self.member.raft();
+        raft.prepare_read(is_serializable).await.map_err(status::raft)?;
+        // The client may have this revision from another member, as in etcd's STM, and followers learn of commits late.
+        if is_serializable && revision > self.member.store().revision() {
+            // If this fails, the read reports a future revision.
+            let _ = Box::pin(tokio::time::timeout(CATCH_UP_TIMEOUT, raft.read_barrier())).await;
+        }
+        Ok(())
+    }
+
     /// Reads a range if the caller is permitted to. Unless the request is serializable, the result includes all
     /// acknowledged writes.
     async fn authorized_range(
@@ -42,7 +58,7 @@ impl Service {
         credentials: &Credentials,
         request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        self.member.raft().prepare_read(request.serializable).await.map_err(status::raft)?;
+        self.prepare_read(request.serializable, request.revision).await?;
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
@@ -57,7 +73,8 @@ impl Service {
         credentials: &Credentials,
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
-        self.member.raft().prepare_read(check::is_serializable(&request)).await.map_err(status::raft)?;
+        let revision = ranges(&request).map(|range| range.revision).max().unwrap_or(0);
+        self.prepare_read(check::is_serializable(&request), revision).await?;
         // A read-only transaction attaches no keys to leases.
         let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &mut |_| Ok(()));
         let permit = self.member.authorize(credentials, authorize).await?;
@@ -102,9 +119,13 @@ impl Service {
     }
 
     fn has_long_range(&self, request: &pb::TxnRequest) -> bool {
-        let mut ops = request.success.iter().chain(&request.failure);
-        ops.any(|op| matches!(&op.request, Some(Op::RequestRange(range)) if self.is_long(range)))
+        ranges(request).any(|range| self.is_long(range))
     }
+}
+
+fn ranges(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RangeRequest> {
+    let ops = request.success.iter().chain(&request.failure);
+    ops.filter_map(|op| if let Some(Op::RequestRange(range)) = &op.request { Some(range) } else { None })
 }
 
 /// Validates a transaction. A large one is validated on its own thread, so that it doesn't stall client and peer
@@ -170,7 +191,7 @@ impl Service {
     ) -> Result<range_stream::Chunks, Status> {
         check::range_stream(&request)?;
         let _span = traces::child_span("range_streaming", || range_attributes(&request));
-        self.member.raft().prepare_read(request.serializable).await.map_err(status::raft)?;
+        self.prepare_read(request.serializable, request.revision).await?;
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
