@@ -275,7 +275,8 @@ async fn member_with_lost_wal_tail_does_not_vote_until_replaced() {
     let before = member_ids(&cluster).await;
     cluster.member(2).terminate().await.unwrap();
     cluster.leader().await.unwrap();
-    put_many(&cluster, 0, 0, 100).await;
+    // Enough that the zeroed tail never includes the header of the segment.
+    put_many(&cluster, 0, 0, 300).await;
     for at in 0..2 {
         cluster.member(at).kill().unwrap();
     }
@@ -289,7 +290,7 @@ async fn member_with_lost_wal_tail_does_not_vote_until_replaced() {
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
     wait_for_rejoin(&mut cluster, 1, &before).await;
-    assert_eq!(count_keys(&mut cluster.client().await.unwrap()).await, 100);
+    assert_eq!(count_keys(&mut cluster.client().await.unwrap()).await, 300);
 }
 
 async fn assert_live_but_not_ready(member: &Member) {
