@@ -83,6 +83,8 @@ mod tests {
     fn lowest_values_of_cgroups_and_machine_apply() {
         let unlimited = [("sys/fs/cgroup/memory.max", "max")];
         assert_eq!(memory("0::/", &unlimited), Memory { limit_bytes: 8192, free_bytes: 4096 });
+        let lower_parent = [("sys/fs/cgroup/a/memory.max", "500"), ("sys/fs/cgroup/a/b:c/memory.max", "700")];
+        assert_eq!(memory("0::/a/b:c", &lower_parent).limit_bytes, 500);
         let nested = [
             ("sys/fs/cgroup/a/memory.max", "700"),
             ("sys/fs/cgroup/a/memory.stat", "anon_thp 7\nanon 300\nfile 200\nsock 20\nshmem 80"),

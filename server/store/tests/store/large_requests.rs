@@ -409,3 +409,27 @@ fn only_large_reads_are_refused_without_free_memory() {
     txn.success.push(put_op("c", ""));
     assert_eq!(subject.txn(txn).responses.len(), 6);
 }
+
+#[test]
+fn read_of_long_keys_is_refused_before_it_has_copied_all() {
+    let is_memory_free = |bytes| {
+        assert!(bytes < 12 << 20, "the first check asks for {bytes} bytes");
+        false
+    };
+    let options = Options { is_memory_free, ..options() };
+    let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap());
+    subject.apply_all((0..10).map(|at| put(&at.to_string().repeat(1 << 20), "")).collect());
+    let keys = pb::RangeRequest { key: bytes("0"), range_end: bytes("a"), keys_only: true, ..Default::default() };
+    assert!(matches!(subject.store.range(&keys), Err(Error::NoMemory)));
+}
+
+#[tokio::test]
+async fn many_watchers_of_one_stream_get_small_revisions_in_one_batch() {
+    let mut subject = TestStore::in_memory();
+    let mut converting = watch(&subject, ["a", "c"], 0).with_copies(4);
+    for _ in 0..300 {
+        converting.watch(0, spec(["a", "c"], 0)).unwrap();
+    }
+    subject.apply_all(vec![put("a", ""), put("b", "")]);
+    assert_eq!(next_events(&mut converting).await.len(), 2);
+}
