@@ -5,6 +5,8 @@
 //! - [`smoke`]: the e2e tests that run for every commit.
 //! - [`report`]: the results of all groups.
 
+#[cfg(test)]
+mod ci;
 mod group;
 mod needs;
 mod report;
