@@ -105,7 +105,7 @@ fn run_many(arguments: &Arguments) -> bool {
         }
     });
     let (summary, _) = progress.into_inner();
-    println!("{summary}");
+    println!("{}\n{summary}", summary.unreached_marks());
     summary.findings() > 0
 }
 

@@ -43,6 +43,8 @@ pub struct Report {
     #[serde(rename = "answered")]
     pub responses: u64,
     pub faults: BTreeMap<String, u64>,
+    /// Every coverage mark, and whether this seed has reached it.
+    pub marks: BTreeMap<String, bool>,
     /// Description of the first check that has failed.
     pub finding: Option<String>,
 }
@@ -71,7 +73,7 @@ fn run(options: Options) -> Report {
 
 impl Report {
     fn new(seed: u64) -> Self {
-        Self { seed, trace: 0, responses: 0, faults: BTreeMap::new(), finding: None }
+        Self { seed, trace: 0, responses: 0, faults: BTreeMap::new(), marks: BTreeMap::new(), finding: None }
     }
 }
 

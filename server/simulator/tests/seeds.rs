@@ -26,7 +26,7 @@ fn check(runs: impl Iterator<Item = Run> + Send) -> Summary {
         findings.extend(summary.add(run, result));
     });
     let (summary, findings) = results.into_inner();
-    println!("{summary}");
+    println!("{}\n{summary}", summary.unreached_marks());
     assert!(findings.is_empty(), "{}", findings.join("\n"));
     summary
 }
@@ -40,6 +40,7 @@ fn trace_is_determined_by_seed() {
     let [one, same, other] = [1, 1, 2].map(|seed| run(seed).report(Path::new(SIMULATOR)).unwrap());
     assert_eq!(one, same);
     assert_ne!(one.trace, other.trace);
+    assert_eq!(one.marks.values().any(|is_reached| *is_reached), cfg!(debug_assertions));
 }
 
 #[test]

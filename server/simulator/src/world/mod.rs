@@ -82,7 +82,8 @@ impl World {
     pub fn report(&mut self, seed: u64) -> Report {
         let finding = self.run().err().map(|reason| format!("after {:?}: {reason}", self.cluster.now));
         let faults = self.cluster.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
-        Report { seed, trace: self.cluster.trace.hash(), responses: self.workload.clients.responses, faults, finding }
+        let (trace, responses) = (self.cluster.trace.hash(), self.workload.clients.responses);
+        Report { seed, trace, responses, faults, marks: quorate_machine::marks::coverage(), finding }
     }
 
     /// Runs until the end, or until a check fails.
