@@ -12,6 +12,7 @@ use std::io;
 use std::path::Path;
 
 use quorate_format::position::Position;
+use quorate_machine::mark;
 use quorate_store::Store;
 use quorate_wal::{Wal, completion};
 
@@ -23,14 +24,17 @@ use super::Error;
 pub async fn ensure(wal: &Wal, store: &Store, dir: &Path) -> Result<(), Error> {
     let (purged, last, applied) = (wal.purged(), wal.last(), store.applied());
     if applied.index < purged.index {
+        mark!("recovery: store is older than the WAL");
         return Err(Error::StoreTooOld { dir: dir.to_owned(), applied: applied.index, first: purged.index + 1 });
     }
     if applied.index == purged.index || wal.term_of(applied.index) == Some(applied.term) {
         return Ok(());
     }
     if !wal_lagged_store(wal, store)? && store.installed_snapshot()? != Some(applied) {
+        mark!("recovery: WAL has lost applied entries");
         return Err(Error::WalBehindStore { dir: dir.to_owned(), last: last.index, applied: applied.index });
     }
+    mark!("recovery: WAL skips ahead to the store");
     tracing::info!(%last, %applied, "the WAL continues after the last entry that the store has applied");
     fast_forward(wal, applied).await.map_err(Error::FastForwardWal)
 }

@@ -9,6 +9,7 @@ use quorate_config::Url;
 use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
+use quorate_machine::mark;
 use quorate_member::identity::Identity;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 
@@ -91,6 +92,7 @@ impl<H: Host> Recovery<'_, H> {
         {
             return Ok(());
         }
+        mark!("recovery: quorum prevents a forced cluster");
         let named =
             running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", to_strings(urls).join(", ")));
         Err(Error::ClusterHasQuorum(named.collect::<Vec<_>>().join("; ")))
@@ -137,6 +139,7 @@ async fn force_new_cluster(
         let own = members.iter().find(|member| member.id == member_id);
         let data =
             consensus::membership_entry(vec![(member_id, own.map_or(peer_urls, |own| own.peer_urls.clone()), false)])?;
+        mark!("recovery: forced cluster removes the other members");
         let position = Position::new(term, wal.last().index + 1);
         let (done, written) = completion();
         wal.append(vec![wal::Entry { kind: EntryKind::ConfChangeV2, position, data }], done).await?;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
+use quorate_machine::mark;
 use quorate_machine::threads;
 use quorate_member::data_dir::{self, Loss};
 use quorate_member::identity::Identity;
@@ -95,6 +96,7 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) fn recorded_loss(&self) -> Result<Option<FaultReport>, Error> {
         let Some(loss) = self.data_dir.loss()? else { return Ok(None) };
         let Loss { reason, cluster_id, former_id, id, is_readable, is_final, committed, last, peer_urls } = loss;
+        mark!("recovery: earlier run has recorded data loss");
         self.data_dir.record_successor(former_id, id)?;
         // Release 90d04af5 wrote the data loss marker even for startup faults that may be transient. Delete such a
         // marker, so that the data is inspected afresh. Keep it if `--force-new-cluster` has since rewritten the WAL,
@@ -139,9 +141,11 @@ impl<H: Host> Recovery<'_, H> {
         let (store, writer) = match self.open_store().await {
             Ok(opened) => opened,
             Err(error) if error.is_data_loss() => {
+                mark!("recovery: store is corrupt");
                 return self.faulty(Fault::StoreCorrupt, error.into(), Some(wal), None).await;
             }
             Err(error) if error.is_unreadable() => {
+                mark!("recovery: store is unreadable");
                 return self.faulty(Fault::StoreUnreadable, error.into(), Some(wal), None).await;
             }
             Err(error) => return Err(error.into()),
@@ -161,6 +165,7 @@ impl<H: Host> Recovery<'_, H> {
         if !self.data_dir.has_store() && !self.data_dir.is_initialized() {
             return Ok(Inspection::Empty);
         }
+        mark!("recovery: WAL is missing");
         let (disk, dir) = (self.data_dir.disk(), self.config.wal_path());
         let fault = match data_dir::contents(disk, &dir) {
             _ if self.config.wal_dir.is_some() || disk.is_symlink(&dir) => Fault::WalVolumeMissing,

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use quorate_format::data_dir::FORMAT;
 use quorate_machine::disk::Disk;
+use quorate_machine::mark;
 use quorate_member::data_dir::{self, DataDir, FORMER_PREFIX, TAKEOVER_FILE};
 
 /// Moves the store and WAL files into quarantine, if there is enough free space. Idempotent, and resumes after a crash.
@@ -16,6 +17,7 @@ pub fn move_aside(data_dir: &DataDir, former_id: u64, wal_dir: &Path) -> io::Res
     let former = root.join(format!("{FORMER_PREFIX}{former_id:x}"));
     let unfinished = former.with_extension("part");
     if disk.exists(&former) {
+        mark!("recovery: old data is already in quarantine");
         return Ok(());
     }
     if !disk.exists(&unfinished) {

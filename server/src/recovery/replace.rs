@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::Url;
 use quorate_consensus::{CommittedLost, Replacement, ReplacementClient, ReplacementError};
+use quorate_machine::mark;
 use quorate_member::data_dir::Loss;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
@@ -76,6 +77,7 @@ impl<H: Host> Recovery<'_, H> {
             && !self.serves_peer_urls(at).await
             && !ProcessId::fetch_all(self.dial, at, self.timing().fetch).await.contains(&attempts.process_id)
         {
+            mark!("recovery: corrupt copy of a member exits");
             return Err(Error::CorruptCopy {
                 member_id,
                 data_dir: self.config.data_dir.clone(),
@@ -129,9 +131,11 @@ impl<H: Host> Recovery<'_, H> {
                 Ok(()) => return Ok(RoundResult::Replaced),
                 Err(ReplacementError::Removed) => return Ok(RoundResult::Removed),
                 Err(ReplacementError::CommittedMissing(detail)) => {
+                    mark!("recovery: peers lack committed entries");
                     return Err(Error::PeersLostData { lost: CommittedLost(committed.index), detail });
                 }
                 Err(ReplacementError::Running) if waited > DUPLICATE_GRACE_ELECTIONS * self.config.election_timeout => {
+                    mark!("recovery: member to replace is still running");
                     let data_dir = self.config.data_dir.clone();
                     return Err(Error::DuplicateMember { member_id: former_id, data_dir, at: Vec::new() });
                 }

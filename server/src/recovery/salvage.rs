@@ -1,6 +1,7 @@
 //! `--force-new-cluster` with a corrupt, truncated or missing WAL: continues with the store and any readable entries
 //! after it.
 
+use quorate_machine::mark;
 use quorate_member::identity::Identity;
 use quorate_store::Store;
 use quorate_wal::{self as wal, Wal};
@@ -24,6 +25,7 @@ impl<H: Host> Recovery<'_, H> {
             self.data_dir
                 .record_loss(&surviving.to_loss(report.reason(), self.successor(surviving.identity.member_id)?))?;
         }
+        mark!("recovery: forced cluster salvages its WAL");
         let (start, owner) = (store.applied(), wal::Metadata { node_id: member_id, cluster_id });
         match Wal::salvage(&self.config.wal_path(), owner, start, &self.host.wal_options()) {
             Ok(true) => Ok(()),

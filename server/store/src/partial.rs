@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorate_machine::mark;
 
 use crate::backend::{Backend, Batch, Family};
 use crate::error::Error;
@@ -38,6 +39,7 @@ pub(crate) fn start(backend: &dyn Backend) -> Result<Option<[u8; 8]>, Error> {
 /// Removes the partial rows, and then the marker.
 pub(crate) fn remove(backend: &dyn Backend) -> Result<(), Error> {
     let Some(mut from) = start(backend)?.map(Vec::from) else { return Ok(()) };
+    mark!("store: partly written revision is removed");
     tracing::info!("removing the rows of a partly written revision");
     loop {
         let mut batch = Batch::default();

@@ -142,6 +142,7 @@ impl Shared {
     }
 
     pub(super) fn publish(&self, state: &State) {
+        debug_assert!(state.compacted <= state.revision, "the current revision is readable");
         let size = state.size();
         self.total_bytes.store(size.total, Ordering::Release);
         self.in_use_bytes.store(size.in_use, Ordering::Release);

@@ -106,6 +106,7 @@ impl State {
 
     /// Rejects reads below `revision` from this call on. The compactor removes the rows later.
     pub(super) fn compact(&mut self, revision: i64) {
+        debug_assert!(self.compacted < revision && revision <= self.revision, "revision {revision} can't be compacted");
         self.compacted_before = Some(std::mem::replace(&mut self.compacted, revision));
         if self.compactions.len() == MAX_PENDING_COMPACTIONS {
             self.compactions.pop_front();

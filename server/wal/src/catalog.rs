@@ -51,6 +51,7 @@ pub(super) struct EntryRun {
 
 impl Catalog {
     pub(super) fn push_segment(&mut self, segment: Segment) {
+        debug_assert!(self.segments.back().is_none_or(|last| last.name.sequence + 1 == segment.name.sequence));
         self.segments.push_back(segment);
     }
 
@@ -89,6 +90,7 @@ impl Catalog {
     }
 
     pub(super) fn remove_oldest(&mut self) {
+        debug_assert!(self.segments.len() > 1, "the active segment is never removed");
         if let Some(segment) = self.segments.pop_front() {
             while self.seek_points.front().is_some_and(|seek_point| seek_point.sequence <= segment.name.sequence) {
                 self.seek_points.pop_front();

@@ -206,6 +206,7 @@ impl Wal {
             state.tail.truncate_after(index);
             state.terms.truncate_after(index);
             state.durable_index = state.durable_index.min(index);
+            debug_assert!(state.contains(state.last), "truncation stops at the purged position");
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_format::wal::{self as format, Decoder, Record};
 use quorate_machine::background::YieldTimer;
+use quorate_machine::mark;
 
 use super::catalog::EntryRun;
 use super::disk::File;
@@ -39,6 +40,7 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
         if memory_from == range.start {
             return Ok(recent(&mut limit));
         }
+        mark!("wal: evicted entries are read from disk");
         let disk_end = memory_from.min(end);
         let runs =
             state.catalog.runs(range.start, disk_end).ok_or(Error::Purged { index: range.start, first_index })?;
@@ -54,6 +56,7 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
         }
     }
     entries.extend(recent.into_iter().take_while(|entry| limit.admit(entry)));
+    debug_assert!(entries.iter().zip(range).all(|(entry, index)| entry.position.index == index));
     Ok(entries)
 }
 

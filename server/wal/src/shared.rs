@@ -6,6 +6,7 @@ use std::io;
 use parking_lot::{Condvar, Mutex};
 use quorate_format::position::Position;
 use quorate_format::wal::Snapshot;
+use quorate_machine::mark;
 use tokio::sync::{Notify, watch};
 
 use super::catalog::Catalog;
@@ -77,6 +78,7 @@ impl Shared {
                 // One command may exceed the limit. Otherwise a large one could never be queued.
                 if state.queued_bytes < self.queue_bytes_max && state.queue.len() < self.queue_commands_max {
                     let command = change(&mut state)?;
+                    debug_assert!(state.contains(state.last), "the log ends at an entry, or where it was purged");
                     state.queued_bytes += command.bytes();
                     state.queue.push_back(command);
                     drop(state);
@@ -111,7 +113,9 @@ impl State {
 
     /// Moves the start of the WAL after `position`. If `reset` is set, also deletes all later entries.
     pub(super) fn start_after(&mut self, position: Position, reset: bool) {
+        debug_assert!(position.index >= self.purged.index, "purged entries never return");
         if reset {
+            mark!("wal: snapshot replaces the log");
             self.tail.purge_through(u64::MAX);
             self.terms = TermIndex::new(position);
             self.last = position;

@@ -38,6 +38,8 @@ impl TailCache {
 
     /// Adds `entry`, which must directly follow the last cached entry.
     pub(super) fn push(&mut self, entry: Entry, append_seq: u64) {
+        debug_assert!(self.slots.back().is_none_or(|last| last.entry.position.index + 1 == entry.position.index));
+        debug_assert!(self.slots.back().is_none_or(|last| last.append_seq <= append_seq));
         self.bytes += entry.memory_bytes();
         self.slots.push_back(Slot { entry, append_seq });
     }
@@ -45,6 +47,7 @@ impl TailCache {
     /// Returns the cached entries from `index` on. `index` must not precede the first cached entry.
     pub(super) fn entries_from(&self, index: u64) -> impl Iterator<Item = &Entry> {
         let first = self.first_index().unwrap_or(index);
+        debug_assert!(first <= index, "entry {index} precedes the cache");
         let skip = usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX).min(self.slots.len());
         self.slots.range(skip..).map(|slot| &slot.entry)
     }
@@ -91,6 +94,7 @@ impl TailCache {
     fn pop(&mut self, take: fn(&mut VecDeque<Slot>) -> Option<Slot>) {
         if let Some(slot) = take(&mut self.slots) {
             self.bytes -= slot.entry.memory_bytes();
+            debug_assert!(self.bytes == 0 || !self.slots.is_empty(), "an empty cache has no bytes");
         }
     }
 }

@@ -23,6 +23,8 @@ impl TermIndex {
     }
 
     pub(super) fn push(&mut self, position: Position) {
+        debug_assert_eq!(position.index, self.last_index + 1, "the log has no gaps");
+        debug_assert!(self.runs.last().is_none_or(|run| run.term <= position.term), "terms never decrease");
         if self.runs.last().is_none_or(|run| run.term != position.term) {
             self.runs.push(position);
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use quorate_machine::mark;
 use quorate_store::LeaseView;
 use quorate_store::lease::LeaseChange;
 
@@ -98,6 +99,7 @@ impl Deadlines {
     pub fn renew(&mut self, id: i64, now: Duration) -> Renewal {
         let Some(&lease) = self.leases.get(&id) else { return Renewal::NotFound };
         if lease.is_revoking {
+            mark!("lease: renewal meets a revocation in flight");
             return Renewal::Revoking;
         }
         let Lease { ttl_s, has_checkpoint, .. } = lease;
@@ -123,6 +125,7 @@ impl Deadlines {
             self.revocations.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
         for &id in &due {
             if let Some(mut lease) = self.remove(id) {
+                debug_assert!(lease.revocation.is_some_and(|at| at <= now), "a renewal replaces the old deadline");
                 lease.revocation = None;
                 lease.is_revoking = true;
                 self.insert(id, lease);
@@ -135,6 +138,7 @@ impl Deadlines {
     /// revocation may still take effect.
     pub fn retry_revoke(&mut self, id: i64, at: Duration, may_take_effect: bool) {
         if let Some(mut lease) = self.remove(id) {
+            mark!("lease: failed revocation is retried");
             lease.revocation = Some(at);
             lease.is_revoking = may_take_effect;
             self.insert(id, lease);
@@ -153,6 +157,7 @@ impl Deadlines {
         let mut checkpoints = Vec::with_capacity(due.len());
         for id in due {
             if let Some(mut lease) = self.remove(id) {
+                debug_assert!(lease.checkpoint <= now && !lease.is_revoking, "lease {id} has no checkpoint due");
                 lease.checkpoint = now + CHECKPOINT_INTERVAL;
                 if let Some(remaining_s) = lease.checkpoint_ttl(now) {
                     lease.has_checkpoint = true;
@@ -176,6 +181,7 @@ impl Deadlines {
     }
 
     fn insert(&mut self, id: i64, lease: Lease) {
+        debug_assert!(lease.revocation.is_some() || lease.is_revoking, "lease {id} would never expire");
         self.remove(id);
         if let Some(at) = lease.revocation {
             self.revocations.insert((at, id));
@@ -192,6 +198,7 @@ impl Deadlines {
             self.revocations.remove(&(at, id));
         }
         self.checkpoints.remove(&(lease.checkpoint, id));
+        debug_assert!(self.revocations.len().max(self.checkpoints.len()) <= self.leases.len());
         Some(lease)
     }
 }

@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_machine::mark;
 
 use super::Rules;
 use crate::backend::{Batch, Family};
@@ -89,12 +90,14 @@ impl<'a> Execution<'a> {
         let Changes { count, checksum, mut events, bytes: _, watched } = mem::take(&mut self.changes);
         self.checksums.push((self.index, checksum));
         if count == 0 {
+            debug_assert!(events.is_empty() && watched.is_none(), "every event has a revision");
             return;
         }
         self.state.revision += 1;
         let frame = match watched {
             None => Frame { revision: self.state.revision, gap: None, events: events.into_boxed_slice() },
             Some(mut watched) => {
+                mark!("store: revision is stored in parts");
                 partial::unmark(&mut self.batch);
                 watched.append(self.hub, &mut events);
                 watched.into_frame(self.state.revision)
@@ -160,6 +163,7 @@ impl<'a> Execution<'a> {
 
     /// Adds a change to the current revision. Stores the pending rows if they take too much memory.
     fn push(&mut self, key: RowKey, row: Bytes, event: Event) -> Result<(), Error> {
+        debug_assert!(self.batch.rows.last().is_none_or(|(last, _)| last.revision() < key.revision()));
         self.state.adjust_size(row_bytes(Family::Key, key.as_bytes().len(), row.len()));
         let changes = &mut self.changes;
         changes.count += 1;

@@ -1,5 +1,6 @@
 //! Applies lease requests.
 
+use quorate_machine::mark;
 use quorate_proto::served::etcdserverpb as pb;
 
 use super::{execution::Execution, header};
@@ -38,10 +39,12 @@ pub(super) fn revoke(
 ) -> Result<pb::LeaseRevokeResponse, Error> {
     let id = request.id;
     let Some((_, row)) = exec.state.leases.row(id) else {
+        mark!("store: revoked lease is already gone");
         return Err(RequestError::LeaseNotFound.into());
     };
     exec.counts.revoked += 1;
     for key in exec.state.leases.remove(id) {
+        debug_assert!(exec.state.index.get(&key, i64::MAX).is_some(), "a lease has only live keys");
         exec.counts.deletes += 1;
         exec.delete_key(&key)?;
     }

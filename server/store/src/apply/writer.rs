@@ -132,6 +132,7 @@ impl Writer {
         self.shared.notify(|observer| observer.on_batch(&counts));
         if !frames.is_empty() {
             self.hub.publish(frames);
+            debug_assert!(self.hub.revision() >= self.shared.revision(), "watchers learn of a write before its client");
         }
         if compacts {
             self.compactor.wake();

@@ -59,6 +59,7 @@ impl Checksums {
     }
 
     pub(crate) fn add(&mut self, index: u64, rows: u64) {
+        debug_assert!(index > self.index, "entry {index} is applied only once");
         let checksum = self.last().value.wrapping_add(rows);
         if index != self.index + 1 {
             self.recent.clear();

@@ -28,6 +28,7 @@ impl TermHistory {
 
     /// Records an applied entry. Returns true if it is the first of its term.
     pub(crate) fn add(&mut self, entry: Position) -> bool {
+        debug_assert!(self.0.last().is_none_or(|last| last.term <= entry.term), "terms never decrease");
         if self.0.last().is_some_and(|last| last.term == entry.term) {
             return false;
         }

@@ -10,13 +10,10 @@ use std::{
 
 use bytes::Bytes;
 use quorate_format::go_size::format_size;
+use quorate_machine::mark;
 use quorate_machine::threads::{NextStep, Worker};
 
-use super::{
-    hash,
-    row::{KeyValueRef, RowKey},
-    span::SpanChecksum,
-};
+use super::{hash, history, row::RowKey, span::SpanChecksum};
 use crate::{
     backend::{Backend, Batch, Family},
     error::Error,
@@ -164,6 +161,10 @@ impl CompactionJob {
         let was_interrupted = std::mem::replace(&mut state.partly_compacted, true);
         let backend = state.backend.clone();
         let target = next.unwrap_or(state.compacted);
+        debug_assert!(target <= state.compacted, "readable revisions keep their rows");
+        if was_interrupted {
+            mark!("store: interrupted compaction resumes");
+        }
         let span = match state.compacted_before.filter(|_| target == state.compacted) {
             Some(previous) => Some(
                 SpanChecksum::find(&*backend, target, previous)?.unwrap_or_else(|| SpanChecksum::new(target, previous)),
@@ -243,12 +244,14 @@ impl CompactionJob {
         let mut state = shared.write();
         let locked_at = Instant::now();
         if state.generation != self.generation {
+            mark!("store: snapshot cancels a compaction");
             return None;
         }
         for ScannedRow { row, key, value_bytes } in scanned {
             let revision = row.revision();
             state.index.compact_key(key, self.target, |dropped| {
                 if dropped.main < self.finished {
+                    mark!("store: compaction removes a row that the previous one kept");
                     superseded.push(RowKey::put(dropped));
                 }
             });
@@ -287,6 +290,7 @@ impl CompactionJob {
         if state.generation != self.generation {
             return false;
         }
+        debug_assert_eq!(state.finished, self.finished, "only one compaction runs at a time");
         state.adjust_size(-removed_bytes);
         if last {
             state.finished = self.target;
@@ -298,23 +302,15 @@ impl CompactionJob {
 
     fn scan(&mut self, limit: usize) -> Result<Vec<ScannedRow>, Error> {
         let mut scanned = Vec::with_capacity(limit.min(4096));
-        let mut corrupt = false;
-        let upper = self.target.checked_add(1).map(RowKey::bound);
-        let span = &mut self.span;
-        self.backend.scan(Family::Key, &self.from, upper.as_ref().map(<[u8; 8]>::as_slice), &mut |key, value| {
-            let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
-                corrupt = true;
-                return ControlFlow::Break(());
-            };
-            if let Some(span) = span {
-                span.add(key, value);
+        // Bounds compare as unsigned, so this also follows the highest revision.
+        let end = RowKey::bound(self.target.wrapping_add(1));
+        history::scan(&*self.backend, &self.from, &end, |row, pair, encoded| {
+            if let Some(span) = &mut self.span {
+                span.add(row.as_bytes(), encoded);
             }
-            scanned.push(ScannedRow { row, key: Bytes::copy_from_slice(pair.key), value_bytes: value.len() });
+            scanned.push(ScannedRow { row, key: Bytes::copy_from_slice(pair.key), value_bytes: encoded.len() });
             if scanned.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        if corrupt {
-            return Err(Error::Corrupt("a row of the history cannot be read".to_owned()));
-        }
         Ok(scanned)
     }
 }

@@ -147,7 +147,7 @@ fn read_blocks(backend: &dyn Backend, revision: i64) -> Result<Blocks, Error> {
 }
 
 /// Calls `each` with the rows within `from..to`, parsed and encoded.
-fn scan(
+pub(super) fn scan(
     backend: &dyn Backend,
     from: &[u8],
     to: &[u8],

@@ -124,6 +124,7 @@ impl PinnedRead<'_> {
             self.is_stale.set(true);
             return Err(RequestError::Compacted.into());
         }
+        debug_assert!(self.revision <= state.revision, "only a snapshot can lower the revision");
         let newest = revision == state.revision;
         Ok(lookup(state, (!newest).then_some(revision)))
     }

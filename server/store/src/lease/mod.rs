@@ -115,6 +115,7 @@ impl Leases {
         self.detach(key);
         if let Some(lease) = self.by_id.get_mut(&id) {
             let key = Bytes::copy_from_slice(key);
+            debug_assert!(!lease.keys.contains(&key), "`by_key` has every attached key");
             lease.keys.insert(key.clone());
             self.by_key.insert(key, id);
         }
@@ -129,6 +130,7 @@ impl Leases {
         if let Some(id) = self.by_key.remove(key)
             && let Some(lease) = self.by_id.get_mut(&id)
         {
+            debug_assert!(lease.keys.contains(key), "`by_key` has only attached keys");
             lease.keys.remove(key);
         }
     }

@@ -8,6 +8,7 @@ use std::iter;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorate_machine::mark;
 use quorate_proto::policy::{Quota, QuotaStatus};
 use quorate_proto::served::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
@@ -101,7 +102,9 @@ impl Quotas {
     /// Releases the history that a compaction has made unreachable.
     pub fn compact(&mut self, index: &Index, compacted: i64) {
         for tracked in self.0.iter_mut().filter(|tracked| tracked.usage.history_bytes > 0) {
-            tracked.usage = index.usage(&KeyRange::with_prefix(&tracked.quota.prefix), compacted);
+            let recount = index.usage(&KeyRange::with_prefix(&tracked.quota.prefix), compacted);
+            debug_assert_eq!((recount.keys, recount.live_bytes), (tracked.usage.keys, tracked.usage.live_bytes));
+            tracked.usage = recount;
         }
     }
 
@@ -131,6 +134,7 @@ impl Tracked {
             ("max-history-bytes", max_history_bytes, after.history_bytes, true),
         ] {
             if let Some(maximum) = maximum.filter(|maximum| grows && needed > *maximum) {
+                mark!("store: quota refuses a write");
                 return Err(Exceeded { prefix: prefix.clone(), name, maximum, needed });
             }
         }

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use quorate_machine::mark;
+
 use crate::backend::Family;
 use crate::error::Error;
 use crate::integrity::checksums::Checksums;
@@ -57,6 +59,7 @@ fn extends_history(new: &State, shared: &Shared) -> Result<bool, Error> {
         (old.applied, old.revision, old.compacted, old.backend.clone())
     };
     if applied.index > new.applied.index {
+        mark!("store: received snapshot is older than the store");
         return Ok(true);
     }
     if new.terms.at(applied.index).is_some_and(|term| term != applied.term) {

@@ -11,6 +11,7 @@ use std::{
 
 use quorate_format::position::Position;
 use quorate_machine::disk::Disk;
+use quorate_machine::mark;
 
 use crate::error::Error;
 
@@ -50,6 +51,7 @@ impl StoreDir {
             dir.sync(parent)?;
         }
         for old in numbers.into_iter().filter(|number| Some(*number) != newest) {
+            mark!("store: replaced database is removed at startup");
             let old = dir.numbered_path(old);
             dir.disk.remove_dir_all(&old).map_err(Error::file(old))?;
         }

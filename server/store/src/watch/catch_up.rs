@@ -4,6 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use quorate_machine::mark;
+
 use super::cursor::{Cursor, STEP_FRAMES};
 use super::ring::Slot;
 use super::{Error, WatchBatch};
@@ -32,10 +34,12 @@ impl Cursor {
         let count = self.fill_batch(chunk.slots.make_contiguous(), Some(from)).await?;
         chunk.slots.drain(..count);
         let through = chunk.slots.front().map_or(chunk.through, |next| next.revision() - 1);
+        debug_assert!(through <= self.position, "history is replayed only up to the synced watchers");
         self.flush_pending(Some(through), batches);
         self.advance_unsynced(from, through);
         if self.watchers.get(&id).is_some_and(|watcher| watcher.unsynced) {
             if through < chunk.through {
+                mark!("watch: history chunk takes several batches");
                 chunk.from = through + 1;
                 self.chunk = Some(chunk);
                 self.unsynced.push_front(id);
@@ -54,6 +58,7 @@ impl Cursor {
             let (id, from) = self.pop_unsynced()?;
             let compact_revision = self.history.compact_revision();
             if from < compact_revision {
+                mark!("watch: lagging watcher is cancelled as compacted");
                 batches.push(self.cancel_compacted(id, compact_revision));
                 return None;
             }
@@ -116,6 +121,7 @@ impl Cursor {
         let frames =
             self.read(move |history| history.events(from, to, chunk_bytes, &|key| matcher.matches(key))).await?;
         if self.history.compact_revision() > from {
+            mark!("watch: compaction overtakes a history read");
             return Ok(None);
         }
         let through = frames.last().map_or(to, |frame| frame.revision);

@@ -4,6 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorate_machine::mark;
+
 use super::catch_up::HistoryChunk;
 use super::inbox::{Inbox, RevisionSpan};
 use super::large::{LargeRevision, Reservation};
@@ -200,6 +202,7 @@ impl Cursor {
         if self.unsynced_count > 0 && self.large.is_none() && self.reservation.is_none() {
             self.catch_up(&mut batches).await?;
         }
+        debug_assert!(self.dirty.is_empty(), "a step returns every event that it has queued");
         Ok(batches)
     }
 
@@ -284,6 +287,7 @@ impl Cursor {
             self.head = self.head.max(span.last);
             self.unread = Some(span.join(self.unread));
         }
+        debug_assert!(self.position <= self.head, "a stream passes only published revisions");
         self.unread = self.unread.filter(|span| span.last > self.position);
         self.position = self.unread.map_or(self.head, |span| self.position.max(span.first - 1));
     }
@@ -316,6 +320,7 @@ impl Cursor {
     /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers become unsynced and
     /// read the gap from history.
     fn skip_to_head(&mut self) {
+        mark!("watch: stream falls behind the ring buffer");
         let from = self.position + 1;
         let head = self.head;
         let lagging: Vec<i64> = self
@@ -341,6 +346,7 @@ impl Cursor {
     }
 
     pub(super) fn adjust_unsynced_count(&mut self, change: i64) {
+        debug_assert!((0..=self.watchers.len() as i64).contains(&(self.unsynced_count as i64 + change)));
         self.unsynced_count = self.unsynced_count.saturating_add_signed(change as isize);
         if self.unsynced_count == 0 {
             (self.chunk, self.unsynced) = (None, VecDeque::new());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_machine::mark;
 use quorate_machine::threads;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -105,6 +106,7 @@ impl Cursor {
                 break;
             };
             if size.own_bytes > unreserved_bytes && self.reservation.is_none() {
+                mark!("watch: batch needs a reservation");
                 missing = Vec::new();
                 Box::pin(self.reserve(size.own_bytes)).await?;
                 continue;
@@ -217,6 +219,7 @@ impl Cursor {
                 bytes += kv.as_ref().map_or(0, Bytes::len);
                 // Other streams add their values to the same slot.
                 if bytes > large_bytes || slot.previous_bytes() > hub.options().large_bytes {
+                    mark!("watch: prev_kv values make a revision large");
                     return Ok(Some(current));
                 }
                 hub.cache_prev_kv(&slot, event, kv);
@@ -248,11 +251,16 @@ impl Cursor {
         for watch_id in std::mem::take(&mut self.dirty) {
             let Some(watcher) = self.watchers.get_mut(&watch_id) else { continue };
             let mut events = std::mem::take(&mut watcher.pending);
+            debug_assert!(events.is_sorted_by(|one, next| (one.revision(), one.event) < (next.revision(), next.event)));
             loop {
                 let rest = events.split_off(mergeable(&events, limit_bytes));
                 let Some(last) = events.last() else { break };
                 watcher.is_idle = false;
                 let revision = through.filter(|_| rest.is_empty()).unwrap_or(last.revision());
+                debug_assert!(
+                    last.revision() <= revision,
+                    "a client that resumes after the header gets no event twice"
+                );
                 batches.push(WatchBatch::Events { watch_id, revision, fragments: watcher.spec.fragments(), events });
                 events = rest;
             }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use quorate_machine::mark;
 use tokio::sync::Semaphore;
 
 use super::inbox::{Inbox, RevisionSpan};
@@ -156,6 +157,7 @@ impl Hub {
     /// Publishes frames to all streams. Must be called after their revisions are readable in the store, and before the
     /// writes are acknowledged. The frames must be in ascending order. Frames that were already published are ignored.
     pub fn publish(&self, frames: Vec<Arc<Frame>>) {
+        debug_assert!(frames.is_sorted_by(|one, next| one.revision < next.revision));
         let shared = &*self.shared;
         let mut index = shared.index.lock();
         let published = shared.revision.load(Ordering::Relaxed);
@@ -221,6 +223,7 @@ impl Hub {
         let mut woken = std::mem::take(&mut index.waiting);
         woken.iter().for_each(|inbox| inbox.waiting.store(false, Ordering::Relaxed));
         for inbox in index.inboxes.iter().flatten() {
+            mark!("watch: snapshot is installed under an open stream");
             inbox.add(RevisionSpan { first: published + 1, last: revision }, index.publications);
             woken.push(Arc::clone(inbox));
         }
@@ -295,6 +298,7 @@ impl Hub {
         if slot as usize == index.inboxes.len() {
             index.inboxes.push(None);
         }
+        debug_assert!(index.inboxes[slot as usize].is_none(), "streams never share a slot");
         index.inboxes[slot as usize] = Some(Arc::clone(&inbox));
         (slot, inbox, self.revision())
     }

@@ -79,6 +79,7 @@ impl Ring {
     /// Adds a frame, then removes the oldest frames while the others fill the limit. So the next small write doesn't
     /// evict a frame that is larger than the limit, before the streams have read it.
     pub(super) fn push(&mut self, frame: Arc<Frame>) {
+        debug_assert!(self.slots.back().is_none_or(|newest| newest.revision() < frame.revision));
         let slot = Slot::new(frame);
         self.frame_bytes += slot.frame_bytes;
         self.slots.push_back(slot);
@@ -108,6 +109,7 @@ impl Ring {
 
     /// Updates the accounting after a frame was evicted.
     fn on_evicted(&mut self, slot: &Slot) {
+        debug_assert!(slot.previous_bytes() <= self.previous_bytes.load(Ordering::Relaxed));
         self.frame_bytes -= slot.frame_bytes;
         self.previous_bytes.fetch_sub(slot.previous_bytes(), Ordering::Relaxed);
         self.complete_from = self.complete_from.max(slot.revision() + 1);

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex};
 use quorate_format::position::Position;
 use quorate_format::wal::{self as format, Decoder, Encoder, Record, SegmentName};
+use quorate_machine::mark;
 use replay::{Replay, Replayed};
 use rewrite::RecoveryMarker;
 use tokio::sync::{Notify, watch};
@@ -237,6 +238,7 @@ impl LastSegment {
     fn check_end(&self, synced: Option<WalOffset>) -> Result<(), Error> {
         let found = WalOffset { sequence: self.name.sequence, offset: self.scanned.end };
         let Some(WalOffset { sequence, offset }) = synced.filter(|synced| *synced > found) else { return Ok(()) };
+        mark!("wal: fsynced records are missing");
         Err(Error::SyncedDataLost { file: self.path.clone(), end: found.offset, sequence, offset })
     }
 
@@ -274,6 +276,7 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
         } else if rewrite::is_marker_file(&file) || synced::is_watermark_file(&file) {
             // These files have the temporary suffix, but are in use.
         } else if file.ends_with(TEMPORARY_SUFFIX) {
+            mark!("wal: unfinished segment is removed");
             disk.remove_file(&path).map_err(Error::io("remove unfinished WAL segment", &path))?;
         } else if ![PRE_IMPORT_NAME, PRE_REVERT_NAME, salvage::QUARANTINE_DIR, LOST_AND_FOUND].contains(&file.as_str())
         {
@@ -364,6 +367,7 @@ impl SegmentScan<'_> {
     }
 
     fn corrupt(&self, offset: u64, reason: String) -> Error {
+        mark!("wal: replay finds a corrupt record");
         Error::Corrupt { file: self.path.clone(), offset, reason }
     }
 }
@@ -377,6 +381,7 @@ fn discard_torn_write(path: &Path, file: &dyn File, scanned: &ScanResult, is_liv
     let ScanResult { end, size, torn, .. } = scanned;
     let trailing = TrailingBytes::find(file, *end, *size).map_err(Error::io("read", path))?;
     if let Some(mark) = trailing.sync_marker.filter(|_| !is_live_copy) {
+        mark!("wal: sync marker disproves a torn write");
         let reason = torn.unwrap_or("its length field is zero");
         let reason = format!(
             "{reason}, and this is not a torn write: the sync marker at byte {mark} shows that the data was fsynced"
@@ -386,6 +391,7 @@ fn discard_torn_write(path: &Path, file: &dyn File, scanned: &ScanResult, is_liv
     if trailing.end == *end {
         return Ok(0);
     }
+    mark!("wal: torn write is discarded");
     let torn_bytes = trailing.end - end;
     tracing::warn!(
         path = %path.display(), offset = end, bytes = torn_bytes, reason = torn.unwrap_or("its first sector is missing"),

@@ -2,6 +2,7 @@
 
 use quorate_format::position::Position;
 use quorate_format::wal::{self as format, ConfState, Record};
+use quorate_machine::mark;
 
 use crate::entry::{Entry, HardState, Metadata};
 use crate::tail::TailCache;
@@ -87,6 +88,7 @@ impl Replay {
         self.terms.start_at(purged);
         let term = self.terms.term_of(self.last_index)?;
         let last = Position { term, index: self.last_index };
+        debug_assert!(purged.index <= last.index, "the log starts at {purged}, but ends at {last}");
         Some(Replayed { state: self.state, purged, last, snapshot: self.snapshot?, terms: self.terms, tail: self.tail })
     }
 
@@ -120,6 +122,7 @@ impl Replay {
             return Err(format!("entry {index} of term {term} follows one of term {before}"));
         }
         if index <= self.last_index {
+            mark!("wal: replay overwrites truncated entries");
             self.tail.truncate_after(index - 1);
             self.terms.truncate_after(index - 1);
             self.first_index = self.first_index.min(index);
@@ -157,6 +160,7 @@ impl Replay {
         self.snapshot = Some(marker);
         let conflicts = marker.index >= self.first_index && self.terms.term_of(marker.index) != Some(marker.term);
         if resets || marker.index > self.last_index || conflicts {
+            mark!("wal: replay discards the entries before a snapshot");
             self.tail.purge_through(u64::MAX);
             self.terms = TermIndex::new(marker);
             self.first_index = marker.index + 1;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use quorate_format::wal::{Decoder, Record};
 use quorate_machine::full_disk;
+use quorate_machine::mark;
 
 use super::trailing::{CHUNK_BYTES, TrailingBytes, fill};
 use crate::disk::{Disk, File};
@@ -38,7 +39,10 @@ impl RecoveryMarker {
     pub(crate) fn create(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
         let path = dir.join(MARKER_FILE);
         let was_interrupted = match disk.open(&path) {
-            Ok(_) => true,
+            Ok(_) => {
+                mark!("wal: previous recovery was interrupted");
+                true
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => return Err(Error::io("open", &path)(error)),
         };

@@ -10,6 +10,7 @@ use std::path::Path;
 use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_format::wal::{Decoder, Encoder, Record, SegmentName, Snapshot};
+use quorate_machine::mark;
 
 use super::replay::reset_conf_state;
 use crate::disk::Disk;
@@ -182,6 +183,7 @@ impl SalvagedEntries {
                 Ok(Some(record)) => record,
                 Ok(None) => return Ok(()),
                 Err(corruption) => {
+                    mark!("wal: salvage stops at a corrupt record");
                     tracing::warn!(path = %path.display(), error = &corruption as &dyn std::error::Error, "the WAL is corrupt");
                     self.prev_crc = None;
                     return Ok(());
@@ -233,6 +235,7 @@ impl SalvagedEntries {
         self.is_contiguous &= offset <= self.entries.len() as u64;
         if self.is_contiguous {
             self.entries.truncate(offset as usize);
+            debug_assert_eq!(index, self.last().index + 1, "the salvaged log has no gaps");
             self.entries.push(entry);
         }
     }

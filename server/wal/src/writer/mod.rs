@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use pipeline::SegmentPipeline;
 use quorate_format::wal::{Encoder, FRAME_OVERHEAD_BYTES_MAX, Record, SegmentName, Snapshot};
+use quorate_machine::mark;
 use segment::TempSegment;
 use synced::{SyncWatermark, WalOffset};
 
@@ -222,6 +223,7 @@ impl Writer {
                     }
                 }
                 Command::State { state, .. } => {
+                    debug_assert!(self.state.is_none_or(|last| last.term <= state.term && last.commit <= state.commit));
                     self.state = Some(*state);
                     self.put(&Record::State(*state))?;
                 }
@@ -268,12 +270,14 @@ impl Writer {
                 state.catalog.push_seek_point(seek_point);
             }
             state.catalog.raise_highest_index(self.active.name.sequence, self.active.highest_index);
+            debug_assert!(durable_seq.is_none_or(|seq| seq > self.durable_seq), "appends become durable in order");
             self.durable_seq = durable_seq.unwrap_or(self.durable_seq);
             // Entries of this batch may have been truncated meanwhile, and replaced by entries that aren't written yet.
             let volatile = state.tail.first_unsynced(self.durable_seq);
             let last_valid = volatile.map_or(state.last.index, |first| first.saturating_sub(1));
             state.durable_index = self.last_index.min(last_valid);
             state.tail.shrink(self.durable_seq);
+            debug_assert!(state.durable_index <= state.last.index, "truncated entries aren't durable");
         }
         for command in batch {
             closing |= matches!(command, Command::Close { .. });
@@ -308,6 +312,7 @@ impl Writer {
     fn put_entry(&mut self, entry: &Entry) -> Result<(), WriteFailure> {
         self.cut_if_full(entry.data.len())?;
         let index = entry.position.index;
+        debug_assert!(index <= self.last_index + 1, "replay would find a gap before entry {index}");
         let offset = self.active.offset + self.buffer.len() as u64;
         self.seek_points.extend(self.sampler.entry(index, self.active.name.sequence, offset, self.encoder.crc()));
         self.encoder.append_entry(&entry.to_record(), &mut self.buffer);
@@ -428,6 +433,7 @@ impl Writer {
     }
 
     fn sync(&self) -> Result<(), WriteFailure> {
+        debug_assert!(self.buffer.is_empty(), "an fsync covers every encoded record");
         let started = Instant::now();
         let result = self.active.file.sync_data();
         self.options.observer.on_fsync(started.elapsed());
@@ -478,10 +484,13 @@ impl Writer {
             // would fail.
             let disk = &self.options.disk;
             if let Err(error) = disk.remove_file(&path).and_then(|()| disk.sync_dir(&self.dir)) {
+                mark!("wal: removal of a purged segment fails");
                 tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
                 return;
             }
             let mut state = self.shared.state.lock();
+            debug_assert!(index <= state.purged.index, "only purged entries are removed");
+            mark!("wal: purged segment is removed");
             state.catalog.remove_oldest();
             state.is_complete = false;
             tracing::info!(path = %path.display(), left = state.catalog.segment_count(), "removed a purged WAL segment");
@@ -500,6 +509,7 @@ fn range_to_prezero(offset: u64, bytes: u64) -> Option<Range<u64>> {
 
 /// Poisons the WAL after a failure. The batch and all queued commands fail, in order, and no more are accepted.
 fn fail(shared: &Shared, failure: WriteFailure, batch: VecDeque<Command>) {
+    mark!("wal: write or fsync fails");
     tracing::error!(error = %failure, source = ?std::error::Error::source(&failure), "the write-ahead log has failed");
     let queued = {
         let mut state = shared.state.lock();

@@ -16,6 +16,8 @@ pub use budget::{Budget, Reservation};
 use pages::{Page, Pages, Source};
 pub use watched::WatchedEvents;
 
+use quorate_machine::mark;
+
 use super::{Cursor, Error, Fragments, Frame, WatchBatch};
 
 /// A revision that a stream must deliver before it does anything else. Each watcher that has received it continues at
@@ -41,6 +43,7 @@ impl Cursor {
                 }
             });
         }
+        debug_assert!(self.large.is_none(), "a stream delivers one large revision at a time");
         self.large = Some(LargeRevision { frame: Arc::clone(frame), waiting });
     }
 
@@ -57,6 +60,7 @@ impl Cursor {
             let loaded = self.load(&Pages { frame: Arc::clone(&large.frame), spec, page_bytes }, source).await?;
             let compact_revision = self.history.compact_revision();
             if in_history && compact_revision > revision {
+                mark!("watch: compaction overtakes a large revision");
                 return Ok(Some(self.cancel_compacted(watch_id, compact_revision)));
             }
             // Clients already handle a compaction: they read the keys again, and watch from there.
@@ -66,6 +70,7 @@ impl Cursor {
 
         let Page { events, rest, bytes: _ } = page;
         if let Some(rest) = rest {
+            mark!("watch: large revision is sent in fragments");
             large.waiting.insert(watch_id, rest);
             return Ok(Some(WatchBatch::Events {
                 watch_id,
@@ -75,6 +80,7 @@ impl Cursor {
             }));
         }
         let Some(watcher) = self.watchers.get_mut(&watch_id) else { return Ok(None) };
+        debug_assert!(watcher.next_revision <= revision, "a watcher gets revision {revision} only once");
         watcher.next_revision = revision + 1;
         // Fragments need their end, even if a compaction has removed the last event.
         if events.is_empty() && !is_continued {

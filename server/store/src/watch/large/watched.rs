@@ -1,5 +1,7 @@
 //! Collects the watched events of a revision that is too large to keep all of them.
 
+use quorate_machine::mark;
+
 use crate::watch::{Event, Frame, Gap, Hub, KeyBounds, Subscription};
 
 #[derive(Default)]
@@ -21,6 +23,7 @@ impl WatchedEvents {
         self.bytes += events.iter().map(Event::cost).sum::<usize>();
         self.events.append(events);
         if self.bytes > hub.options().watched_bytes {
+            mark!("watch: watched events exceed their memory");
             (self.events, self.complete_through) = (Vec::new(), Some(0));
         }
     }
