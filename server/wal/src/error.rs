@@ -67,8 +67,6 @@ pub enum Error {
         index + 1
     )]
     TruncatesCommitted { index: u64, committed: u64 },
-    #[error("{0} is not in the Raft log")]
-    NotInLog(Position),
     #[error("entry {index} is purged, the first is {first_index}")]
     Purged { index: u64, first_index: u64 },
 }

@@ -8,10 +8,9 @@ use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
 use quorate_format::position::Position;
-use quorate_format::wal::Snapshot;
 use tokio::sync::{oneshot, watch};
 
-use super::entry::{ConfState, Entry, EntryKind, HardState, Metadata};
+use super::entry::{Entry, EntryKind, HardState, Metadata};
 use super::error::{Error, WriteFailure};
 use super::options::Options;
 use super::read;
@@ -22,11 +21,11 @@ use super::writer::{Writer, create};
 
 /// A handle to the WAL and to the thread that writes it. Clones share the same WAL.
 ///
-/// Commands ([`append`](Self::append), [`save_state`](Self::save_state), [`mark_snapshot`](Self::mark_snapshot),
-/// [`purge_through`](Self::purge_through)) return once they are queued. Readers see their changes from then on. The
-/// writer thread calls `done` when the command is durable, in the order of the commands. `done` must be quick and must
-/// not block. If a command returns an error, it wasn't queued, and its `done` is dropped without a call. If the queue
-/// is full, a command waits (backpressure). Dropping its future while it waits cancels it.
+/// Commands ([`append`](Self::append), [`save_state`](Self::save_state), [`purge_through`](Self::purge_through)) return
+/// once they are queued. Readers see their changes from then on. The writer thread calls `done` when the command is
+/// durable, in the order of the commands. `done` must be quick and must not block. If a command returns an error, it
+/// wasn't queued, and its `done` is dropped without a call. If the queue is full, a command waits (backpressure).
+/// Dropping its future while it waits cancels it.
 ///
 /// A failed write or fsync makes all further commands fail, see [`failed`](Self::failed).
 #[derive(Clone)]
@@ -209,28 +208,6 @@ impl Wal {
             debug_assert!(state.contains(state.last), "truncation stops at the purged position");
         }
         Ok(())
-    }
-
-    /// Writes a snapshot marker for `position`, as etcd does for every snapshot.
-    ///
-    /// Entries up to `position` stay readable until they are purged, but can no longer be truncated. Recovery may start
-    /// at this marker, and wouldn't notice if the entry at `position` had been replaced.
-    pub async fn mark_snapshot(
-        &self,
-        position: Position,
-        members: Option<ConfState>,
-        done: impl FnOnce(io::Result<()>) + Send + 'static,
-    ) -> Result<(), Error> {
-        self.shared()
-            .enqueue(|state| {
-                if !state.contains(position) {
-                    return Err(Error::NotInLog(position));
-                }
-                state.snapshot_index = state.snapshot_index.max(position.index);
-                let snapshot = Snapshot { index: position.index, term: position.term, conf_state: members };
-                Ok(Command::Snapshot { snapshot, done: Box::new(done) })
-            })
-            .await
     }
 
     /// Deletes the entries through `position`. Readers see this at once. Does nothing if they are purged already.

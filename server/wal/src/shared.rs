@@ -5,7 +5,6 @@ use std::io;
 
 use parking_lot::{Condvar, Mutex};
 use quorate_format::position::Position;
-use quorate_format::wal::Snapshot;
 use quorate_machine::mark;
 use tokio::sync::{Notify, watch};
 
@@ -59,7 +58,6 @@ pub(super) struct State {
 pub(super) enum Command {
     Append { entries: Vec<Entry>, append_seq: u64, done: Callback },
     State { state: HardState, done: Callback },
-    Snapshot { snapshot: Snapshot, done: Callback },
     Purge { position: Position, reset: bool, done: Callback },
     Close { done: Callback },
 }
@@ -133,17 +131,15 @@ impl Command {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Append { entries, .. } => entries.iter().map(Entry::memory_bytes).sum(),
-            Self::State { .. } | Self::Snapshot { .. } | Self::Purge { .. } | Self::Close { .. } => 0,
+            Self::State { .. } | Self::Purge { .. } | Self::Close { .. } => 0,
         }
     }
 
     pub(super) fn into_callback(self) -> Callback {
         match self {
-            Self::Append { done, .. }
-            | Self::State { done, .. }
-            | Self::Snapshot { done, .. }
-            | Self::Purge { done, .. }
-            | Self::Close { done } => done,
+            Self::Append { done, .. } | Self::State { done, .. } | Self::Purge { done, .. } | Self::Close { done } => {
+                done
+            }
         }
     }
 }

@@ -227,7 +227,6 @@ impl Writer {
                     self.state = Some(*state);
                     self.put(&Record::State(*state))?;
                 }
-                Command::Snapshot { snapshot, .. } => self.put(&Record::Snapshot(snapshot.clone()))?,
                 Command::Purge { position, reset, .. } => {
                     let conf_state = reset.then(reset_conf_state);
                     let snapshot = Snapshot { index: position.index, term: position.term, conf_state };
@@ -322,18 +321,9 @@ impl Writer {
         Ok(())
     }
 
+    /// Encodes a hard state or a snapshot marker. Both fit into the overhead of a frame.
     fn put(&mut self, record: &Record) -> Result<(), WriteFailure> {
-        let members = match record {
-            Record::Snapshot(Snapshot { conf_state: Some(state), .. }) => {
-                // Each ID takes at most 11 bytes.
-                11 * (state.voters.len()
-                    + state.learners.len()
-                    + state.voters_outgoing.len()
-                    + state.learners_next.len())
-            }
-            _ => 0,
-        };
-        self.cut_if_full(members)?;
+        self.cut_if_full(0)?;
         self.encoder.append(record, &mut self.buffer);
         self.sealed = false;
         Ok(())

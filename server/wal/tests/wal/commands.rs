@@ -52,7 +52,6 @@ fn group_commit_uses_one_fsync_and_acks_in_order() {
     for index in 1..=20 {
         log.append(&[entry(1, index, "x")]).unwrap();
     }
-    log.mark(at(1, 10));
     log.purge(at(1, 5));
     log.append(&[]).unwrap();
     // A second fsync would fail.
@@ -62,7 +61,7 @@ fn group_commit_uses_one_fsync_and_acks_in_order() {
         error: std::io::ErrorKind::Other,
     }));
     assert_eq!(log.writer.step(), Step::Wrote);
-    assert_eq!(log.acked(), (0..24).collect::<Vec<_>>());
+    assert_eq!(log.acked(), (0..23).collect::<Vec<_>>());
     assert!(log.acks.lock().iter().all(|(_, result)| result.is_ok()));
 }
 
@@ -295,20 +294,6 @@ fn received_snapshot_resets_log_to_its_position() {
         assert_eq!((reopened.recovered.purged, reopened.recovered.last), (start, at(5, start.index + 1)));
         assert_eq!(reopened.all(), [entry(5, start.index + 1, "new")]);
     }
-}
-
-#[test]
-fn snapshot_marker_must_match_existing_entry() {
-    let mut log = TestWal::new(4096, 1 << 20);
-    log.append(&[entry(1, 1, "a")]).unwrap();
-    for wrong in [at(1, 2), at(2, 1)] {
-        let result = block_on(log.wal.mark_snapshot(wrong, None, drop));
-        assert!(matches!(result, Err(Error::NotInLog(_))));
-    }
-    log.mark(at(1, 1));
-    log.writer.step();
-    let reopened = TestWal::open(&log.disk, 4096, 0).unwrap();
-    assert_eq!((reopened.recovered.purged, reopened.recovered.snapshot), (at(0, 0), at(1, 1)));
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn sample(sealed: bool) -> (MemoryDisk, Vec<Entry>) {
         log.append(chunk).unwrap();
         log.wal.save_commit_lazily(batch as u64);
         if batch == 2 {
-            log.mark(at(1, 3));
+            log.purge(at(1, 3));
         }
         if batch < 4 || sealed {
             log.writer.step();

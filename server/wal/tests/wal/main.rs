@@ -100,11 +100,6 @@ impl TestWal {
         block_on(self.wal.purge_through(position, done)).unwrap();
     }
 
-    fn mark(&mut self, position: Position) {
-        let done = self.callback();
-        block_on(self.wal.mark_snapshot(position, None, done)).unwrap();
-    }
-
     fn all(&self) -> Vec<Entry> {
         self.wal.read(self.wal.first_index()..u64::MAX, usize::MAX).unwrap()
     }

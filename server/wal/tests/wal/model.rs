@@ -24,9 +24,6 @@ enum Action {
     Vote {
         member: u64,
     },
-    Mark {
-        lag: u64,
-    },
     Purge {
         kept: u64,
     },
@@ -63,7 +60,6 @@ fn action() -> impl Strategy<Value = Action> {
         2 => (0..6_u64).prop_map(|dropped| Action::Truncate { dropped }),
         2 => (0..4_u64).prop_map(|lag| Action::Commit { lag }),
         1 => (1..4_u64).prop_map(|member| Action::Vote { member }),
-        1 => (0..9_u64).prop_map(|lag| Action::Mark { lag }),
         1 => (0..20_u64).prop_map(|kept| Action::Purge { kept }),
         1 => (1..20_u64).prop_map(|ahead| Action::InstallSnapshot { ahead }),
         6 => Just(Action::Write),
@@ -197,12 +193,6 @@ impl Harness {
             Action::Truncate { dropped } => self.truncate(last.saturating_sub(dropped)),
             Action::Commit { lag } => self.commit(last.saturating_sub(lag))?,
             Action::Vote { member } => self.vote(member),
-            Action::Mark { lag } => {
-                if let Some(position) = self.model.visible.position_of(last.saturating_sub(lag)) {
-                    self.log.mark(position);
-                    self.model.marked = self.model.marked.max(position.index);
-                }
-            }
             Action::Purge { kept } => {
                 if let Some(position) = self.model.visible.position_of(last.saturating_sub(kept)) {
                     self.log.purge(position);
@@ -359,7 +349,9 @@ fn entries_before_snapshot_marker_are_never_overwritten() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };
     let fill = [append(3, 733), append(3, 517), append(5, 525), append(4, 588)];
     let replace = [
-        Action::Mark { lag: 1 },
+        // After the restart, the purged entries are back, and only the marker protects them.
+        Action::Purge { kept: 1 },
+        Action::Close,
         append(2, 0),
         Action::Truncate { dropped: 4 },
         append(2, 0),
