@@ -1,15 +1,15 @@
-//! Raft consensus, built on openraft. This crate is internal to Quorate's binaries.
+//! Raft consensus. This crate is internal to Quorate's binaries.
 //!
-//! [`start()`] returns the [`Handle`] that the rest of the server uses.
+//! [`start()`] returns the [`Handle`] that the rest of the server uses. A module may use only those below it:
 //!
-//! - [`request`]: proposals and linearizable reads.
-//! - [`election`]: campaigns, heartbeats and leadership transfers.
-//! - [`membership`]: adding, promoting, removing and replacing members.
-//! - [`snapshot`]: when snapshots are taken, and their transfer.
+//! - [`handler`]: serves the peers' messages.
+//! - [`native`]: the engine on openraft. It decides about elections, reads, membership changes and snapshots.
+//! - [`adapter`]: all calls to openraft.
+//! - [`engine`]: the [`Engine`] trait, and what all engines share.
+//! - [`transport`]: sends messages to the peers.
+//! - [`integrity`]: detects lost entries, split brain and diverged stores.
 //! - [`storage`]: openraft's log and state machine, on the WAL and the store.
-//! - [`transport`]: both sides of the peer protocol.
-//! - [`integrity`]: detection of lost entries, split brain and duplicate members.
-//! - [`mixed`]: the interface of the engine that precedes openraft in a cluster with etcd members.
+//! - [`membership`]: the rules for membership changes.
 //!
 //! Background tasks collect state and leave the decisions to pure functions. The transcripts in `testdata/` show and
 //! test these decisions.
@@ -17,49 +17,52 @@
 //! Only this crate uses openraft, which counts indexes and terms from 0. Other crates see etcd's numbers, which begin
 //! at 1. The tests in `contract` check the behaviour of openraft that this crate relies on.
 
+mod adapter;
 #[cfg(test)]
 mod contract;
-mod election;
-mod handle;
+mod engine;
+mod error;
+mod handler;
+mod headers;
 mod integrity;
+mod local;
 mod membership;
-mod mixed;
+mod native;
 mod observer;
-mod request;
-mod role;
-mod snapshot;
+mod options;
 mod start;
 mod status;
 mod storage;
+#[cfg(test)]
+mod testing;
 mod timing;
 #[cfg(test)]
 mod transcript;
 pub mod transport;
 mod types;
 
-pub use handle::{Error, FatalReason, Handle, Remedy};
+pub use engine::handle::Handle;
+pub use engine::{Capabilities, Engine};
+pub use error::{Error, FatalReason, Remedy, StartError};
+pub use handler::snapshot::{
+    Error as SnapshotError, clean_up as clean_up_snapshots, is_incoming as is_incoming_snapshot,
+};
+pub use handler::{PeerError, PeerHandler};
+pub use headers::*;
 pub use integrity::acknowledged::Acknowledged;
-pub use integrity::duplicate::is_already_running;
+pub use membership::Member;
+pub use membership::change::{Change, Refusal as ChangeRefusal, Replacement};
 pub use membership::convert::{Error as MembershipError, entry as membership_entry, members as members_of};
-pub use membership::reconfigure::{Change, ReconfigOptions, Refusal as ChangeRefusal, Replacement, is_learner_ready};
-pub use membership::rejoin::{CommittedLost, ReplacementClient, ReplacementError};
+pub use membership::rules::{ReconfigOptions, is_learner_ready, is_quorum};
 pub use membership::strict::Refusal as StrictRefusal;
-pub use mixed::MixedEngine;
 pub use observer::{Direction, NoopObserver, Observer, SnapshotTransfer};
+pub use options::Options;
 pub use quorate_member::identity::Identity;
-pub use request::lease::LeaseOp;
-pub use request::quorum::is_quorum;
-pub use snapshot::receive::{
-    Error as SnapshotError, Incoming as IncomingSnapshot, clean_up as clean_up_snapshots,
-    is_incoming as is_incoming_snapshot,
-};
-pub use start::{Error as StartError, Options, Startup, start};
-pub use status::{Member, Status};
+pub use start::{Startup, start};
+pub use status::Status;
 pub use timing::Timing;
-pub use transport::peer::PeerError;
-pub use transport::probe::probe_response;
+pub use transport::NO_MEMBER;
+pub use transport::probe::{is_already_running, probe_response};
+pub use transport::rejoin::{CommittedLost, ReplacementClient, ReplacementError};
+pub use transport::rpc::LeaseOp;
 pub use transport::wire::MAX_MESSAGE_BYTES;
-pub use transport::{
-    ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER,
-    TO_HEADER,
-};

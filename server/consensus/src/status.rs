@@ -1,18 +1,12 @@
 //! This member's view of the leader, term and membership.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use openraft::metrics::RaftServerMetrics;
 use quorate_member::identity::Identity;
-use quorate_member::wakeups;
 use tokio::sync::watch;
 
-use super::election::check_quorum::CheckQuorum;
-use super::membership::{convert, logging};
-use super::role::RoleWatch;
-use super::types::{self, TypeConfig};
+use crate::membership::{Member, logging};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
@@ -27,27 +21,11 @@ pub struct Status {
     pub members: Vec<Member>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
-    pub id: u64,
-    pub peer_urls: Vec<String>,
-    /// Whether the member was added as a learner. False for a voter that awaits automatic promotion.
-    pub is_learner: bool,
-}
-
 impl Status {
-    fn from_metrics(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
-        let members = convert::list(metrics.membership_config.membership());
-        // Report a new leader only once `metrics.vote` names it too. The term comes from that vote, which is updated
-        // later, after an fsync. Otherwise the status could pair the new leader with the old term.
-        let matches_vote = |leader: &u64| types::elected(&metrics.vote) == Some(*leader);
-        Self {
-            leader: metrics.current_leader.filter(matches_vote).unwrap_or_default(),
-            leader_since: None,
-            term: types::term(metrics.vote.leader_id.term),
-            is_learner: members.iter().any(|member| member.id == metrics.id && member.is_learner),
-            members,
-        }
+    /// Returns whether a leadership transfer that began in `term` has succeeded, or `None` while that is undecided.
+    pub(crate) fn transfer_outcome(&self, term: u64, target: u64) -> Option<bool> {
+        let is_decided = self.leader == target || self.leader != 0 && self.term > term;
+        is_decided.then_some(self.leader == target)
     }
 }
 
@@ -62,38 +40,6 @@ fn log_leader(own: u64, before: u64, now: &Status) {
         (0, _) => tracing::info!("raft.node: {own:x} elected leader {leader:x} at term {term}"),
         _ => tracing::info!("raft.node: {own:x} changed leader from {before:x} to {leader:x} at term {term}"),
     }
-}
-
-/// Starts a task that updates the status from openraft's metrics, until Raft shuts down.
-pub fn spawn_tracker(
-    status: watch::Sender<Status>,
-    own: Identity,
-    mut role: RoleWatch,
-    check_quorum: CheckQuorum,
-    leader_changes: Arc<AtomicU64>,
-) {
-    let first = Status::from_metrics(role.current());
-    update(&status, first, own, &leader_changes);
-    tokio::spawn(async move {
-        let mut idle = Duration::ZERO;
-        loop {
-            let pause = wakeups::after(idle, check_quorum.check_interval());
-            let has_changed = match tokio::time::timeout(pause, role.changed()).await {
-                Ok(Ok(())) => true,
-                Ok(Err(_)) => return,
-                // Recheck on timeout too: the leader may have become unresponsive, or responsive again.
-                Err(_) => false,
-            };
-            let mut now = Status::from_metrics(role.current());
-            let alive_for = check_quorum.alive_for(now.leader);
-            if alive_for.is_none() {
-                now.leader = 0;
-            }
-            // Recheck soon after a change, because openraft publishes the metrics of `check_quorum` separately.
-            idle = alive_for.filter(|_| !has_changed).unwrap_or_default();
-            update(&status, now, own, &leader_changes);
-        }
-    });
 }
 
 /// Replaces the status, and logs what has changed.
@@ -126,23 +72,6 @@ mod tests {
     use quorate_telemetry::capture;
 
     use super::*;
-
-    #[test]
-    fn status_reports_leader_only_after_its_election_is_persisted() {
-        for (voted_for, committed, expected) in [(5, true, 5), (5, false, 0), (4, true, 0)] {
-            let metrics = RaftServerMetrics {
-                id: 1,
-                vote: types::vote(7, voted_for, committed).unwrap(),
-                state: openraft::ServerState::Follower,
-                current_leader: Some(5),
-                last_leader_contact: None,
-                membership_config: Arc::default(),
-                committed_membership_config: Arc::default(),
-            };
-            let status = Status::from_metrics(&metrics);
-            assert_eq!((status.leader, status.term), (expected, 7), "{}", metrics.vote);
-        }
-    }
 
     #[test]
     fn status_lock_is_not_held_while_logging() {

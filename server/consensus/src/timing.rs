@@ -12,6 +12,10 @@ pub struct Timing {
     pub connect: Duration,
     /// Timeout of single round-trip RPCs, such as vote requests. Equals the election timeout.
     pub rpc: Duration,
+    /// The leader lease. Followers reject other candidates for this long after a leader's RPC, and the leader accepts
+    /// proposals for this long after a quorum's acknowledgement. It expires just before followers campaign, or they
+    /// would get no votes.
+    pub lease: Duration,
     /// Timeout of a request on a new connection. Equals etcd's peer dial timeout.
     pub fetch: Duration,
     /// How long an unresponsive peer keeps its connections and counts as active, since it may only be waiting for its
@@ -31,6 +35,7 @@ impl Timing {
             heartbeat,
             connect: election,
             rpc: election,
+            lease: election * 9 / 10,
             fetch: Duration::from_secs(1) + election,
             // etcd's five seconds, or more with a long election timeout.
             inactivity: Duration::from_secs(5).max(2 * election),

@@ -112,6 +112,8 @@ pub fn elected(vote: &Vote) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use openraft::vote::RaftLeaderId;
+
     use super::*;
 
     #[test]

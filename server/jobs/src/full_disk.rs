@@ -122,7 +122,7 @@ impl SpaceLevel {
 /// Transfers leadership away from this member. Only called if most other members have free space. Returns false if the
 /// transfer failed.
 async fn transfer_leadership(raft: &consensus::Handle) -> bool {
-    let Some(successor) = raft.successor() else { return true };
+    let Some(successor) = raft.engine().successor() else { return true };
     match raft.move_leader(successor, raft.request_timeout()).await {
         Ok(()) => {
             tracing::info!(to = format!("{successor:x}"), "transferred leadership to a member with free disk space");
@@ -172,7 +172,7 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
             continue;
         }
         if (is_full || lacks_segment) && !is_log_purged {
-            raft.purge_applied_log().await;
+            raft.engine().purge_applied_log().await;
             is_log_purged = true;
         }
         if !is_full || freed >= compacted || store.wait_compaction(store.compact_revision()).await.is_err() {

@@ -15,7 +15,10 @@ struct VersionResponse {
 
 /// Returns the server version that this member reports to its peers: etcd's, until a takeover is finalized.
 pub fn own(raft: &consensus::Handle) -> Version {
-    raft.mixed().and_then(|mixed| Version::parse(&mixed.etcd_version().to_string())).unwrap_or(Version::CURRENT)
+    raft.capabilities()
+        .etcd_version
+        .and_then(|version| Version::parse(&version.to_string()))
+        .unwrap_or(Version::CURRENT)
 }
 
 /// Fetches all members' server versions concurrently, and lists this member's first. An unreachable member yields

@@ -29,7 +29,11 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
         let mut wait = if may_change { CHECK_INTERVAL } else { wakeups::next(SETTLED_INTERVAL) };
         if raft.is_leader() && may_change {
             let releases = server_versions::fetch_all(&raft, &dial).await;
-            let next = if raft.mixed().is_some() { state.next_with_etcd(&releases) } else { state.next(&releases) };
+            let next = if raft.capabilities().etcd_version.is_some() {
+                state.next_with_etcd(&releases)
+            } else {
+                state.next(&releases)
+            };
             match next {
                 Some(version) => match propose(&raft, version).await {
                     Ok(()) => tracing::info!(
@@ -75,7 +79,7 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
 
 /// Returns whether this member could stay in the cluster after a downgrade to `target`.
 pub fn supports_downgrade(raft: &consensus::Handle, target: Version) -> bool {
-    raft.mixed().is_none() || is_supported_etcd(target)
+    raft.capabilities().etcd_version.is_none() || is_supported_etcd(target)
 }
 
 fn is_supported_etcd(version: Version) -> bool {

@@ -1,23 +1,26 @@
 //! Passes the server's requests to the [driver](crate::driver).
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_consensus::{Change, ChangeRefusal, Error, Handle, LeaseOp, Member, MixedEngine, is_learner_ready};
+use quorate_consensus::{
+    Capabilities, Change, ChangeRefusal, Engine, Error, Handle, LeaseOp, Member, Timing, is_learner_ready,
+};
 use quorate_format::position::Position;
-use quorate_member::takeover::{EtcdVersion, TakeoverState};
+use quorate_member::takeover::TakeoverState;
 use quorate_proto::takeover::{self, Comparison, Server, Stage, StatusResponse};
 use quorate_store::Store;
 use quorate_store::apply::Response;
-use quorate_wal::EntryKind;
+use quorate_wal::{EntryKind, Wal};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
 
 use crate::apply::encode_change;
 use crate::compare::{self, Digests};
 use crate::driver::{Command, Proposal, Reply, Report};
 use crate::rafthttp::Transport;
 
-pub struct Engine {
+pub struct MixedEngine {
     pub commands: mpsc::Sender<Command>,
     /// Closes when the driver has ended.
     pub report: watch::Receiver<Report>,
@@ -26,10 +29,11 @@ pub struct Engine {
     pub digests: Digests,
     pub transport: Transport,
     pub store: Store,
-    pub election: Duration,
+    pub wal: Wal,
+    pub timing: Timing,
 }
 
-impl Engine {
+impl MixedEngine {
     async fn send(&self, command: Command) -> Result<(), Error> {
         // Callers retry after this error, and then reach openraft.
         self.commands.send(command).await.map_err(|_| Error::NotLeader)
@@ -41,21 +45,58 @@ impl Engine {
         result.await.map_err(|_| Error::Stopped)?
     }
 
-    fn has_caught_up(&self, raft: &Handle, id: u64) -> bool {
-        self.report.borrow().matched.get(&id).is_some_and(|matched| is_learner_ready(*matched, raft.committed()))
+    async fn submit(&self, proposal: Proposal) -> Result<Response, Error> {
+        self.call(|reply| Command::Propose(proposal, reply)).await
+    }
+
+    async fn request_read_index(&self, as_leader: bool) -> Result<Position, Error> {
+        // The request or the response may be lost.
+        let index = self.call(|reply| Command::ReadIndex { as_leader, reply });
+        timeout(self.timing.rpc, index).await.map_err(|_| Error::Timeout)?
+    }
+
+    fn has_caught_up(&self, id: u64) -> bool {
+        self.report.borrow().matched.get(&id).is_some_and(|matched| is_learner_ready(*matched, self.committed()))
     }
 }
 
 #[tonic::async_trait]
-impl MixedEngine for Engine {
-    async fn propose(&self, id: u64, data: Bytes, in_term: Option<u64>) -> Result<Response, Error> {
-        self.call(|reply| Command::Propose(Proposal { id, kind: EntryKind::Normal, data, in_term }, reply)).await
+impl Engine for MixedEngine {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            etcd_version: Some(self.state.borrow().etcd_version),
+            // etcd's tokens have the index before that of their entry.
+            token_index_lag: 1,
+            // By default, an etcd leader wouldn't clear a checkpoint when it renews the lease.
+            lease_checkpoints: false,
+            policy: false,
+            member_replacement: false,
+            corruption_checks: false,
+        }
     }
 
-    async fn read_index(&self, as_leader: bool) -> Result<Position, Error> {
-        // The request or the response may be lost.
-        let index = self.call(|reply| Command::ReadIndex { as_leader, reply });
-        tokio::time::timeout(self.election, index).await.map_err(|_| Error::Timeout)?
+    async fn propose(&self, _leader: u64, _term: u64, id: u64, data: Bytes) -> Result<Response, Error> {
+        self.submit(Proposal { id, kind: EntryKind::Normal, data, in_term: None }).await
+    }
+
+    async fn propose_in_term(&self, term: u64, id: u64, data: Bytes) -> Result<Response, Error> {
+        self.submit(Proposal { id, kind: EntryKind::Normal, data, in_term: Some(term) }).await
+    }
+
+    async fn read_index(&self, _leader: u64) -> Result<u64, Error> {
+        Ok(self.request_read_index(false).await?.index)
+    }
+
+    async fn confirm_leadership(&self) -> Result<Position, Error> {
+        self.request_read_index(true).await
+    }
+
+    fn committed(&self) -> u64 {
+        self.wal.commit_index()
+    }
+
+    fn last_index(&self) -> u64 {
+        self.wal.last().index
     }
 
     async fn change_members(&self, raft: &Handle, change: Change, token: Option<&str>) -> Result<(), Error> {
@@ -68,39 +109,28 @@ impl MixedEngine for Engine {
         }
         raft.read_barrier().await?;
         let connected = self.transport.peers().into_iter().filter_map(|(id, peer)| Some((id, peer.active_since?)));
-        raft.check_change(&change, connected, matches!(change, Change::Promote(id) if self.has_caught_up(raft, id)))?;
+        raft.check_change(&change, connected, matches!(change, Change::Promote(id) if self.has_caught_up(id)))?;
         // A leader that removed itself would leave the others waiting for an election timeout.
         if change == Change::Remove(raft.identity().member_id)
             && let Some(successor) = self.successor()
         {
-            self.move_leader(raft, successor, self.election).await?;
+            raft.move_leader(successor, self.timing.rpc).await?;
         }
         let id = raft.next_request_id();
         let data = encode_change(id, &change, &raft.status().members).ok_or(ChangeRefusal::NotFound)?;
-        let proposal = Proposal { id, kind: EntryKind::ConfChange, data, in_term: None };
-        self.call(|reply| Command::Propose(proposal, reply)).await.map(drop)
+        self.submit(Proposal { id, kind: EntryKind::ConfChange, data, in_term: None }).await.map(drop)
     }
 
-    async fn move_leader(&self, raft: &Handle, target: u64, timeout: Duration) -> Result<(), Error> {
+    fn pending_voters(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    async fn start_transfer(&self, raft: &Handle, target: u64) -> Result<u64, Error> {
         if !raft.status().members.iter().any(|member| member.id == target && !member.is_learner) {
             return Err(Error::BadTransferee(target));
         }
-        let (mut status, own_id, started) = (raft.watch_status(), raft.identity().member_id, Instant::now());
-        self.send(Command::Transfer(target)).await?;
-        let elected = status.wait_for(|status| status.leader != 0 && status.leader != own_id);
-        match tokio::time::timeout(timeout, elected).await {
-            Ok(Ok(status)) if status.leader == target => {}
-            Ok(Ok(_)) | Err(_) => return Err(Error::LeaderFailed),
-            Ok(Err(_)) => return Err(Error::Stopped),
-        }
-        tracing::info!(
-            local_member_id = format!("{own_id:x}"),
-            old_leader_member_id = format!("{own_id:x}"),
-            new_leader_member_id = format!("{target:x}"),
-            took = ?started.elapsed(),
-            "leadership transfer finished"
-        );
-        Ok(())
+        let term = raft.term();
+        self.send(Command::Transfer(target)).await.map(|()| term)
     }
 
     fn successor(&self) -> Option<u64> {
@@ -119,12 +149,8 @@ impl MixedEngine for Engine {
         let _ = self.send(Command::Purge).await;
     }
 
-    fn etcd_version(&self) -> EtcdVersion {
-        self.state.borrow().etcd_version
-    }
-
     fn takeover_status(&self, raft: &Handle) -> StatusResponse {
-        let (member_id, etcd_version) = (raft.identity().member_id, self.etcd_version().to_string());
+        let (member_id, etcd_version) = (raft.identity().member_id, self.state.borrow().etcd_version.to_string());
         let (peers, attributes) = (self.transport.peers(), self.store.member_attributes());
         let describe = |Member { id, is_learner, .. }| {
             let (server, version) = match peers.get(&id).filter(|peer| peer.active_since.is_some()) {
@@ -146,14 +172,40 @@ impl MixedEngine for Engine {
     }
 
     async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error> {
-        let obstacles = compare::obstacles(self, raft).await;
+        let obstacles = tokio::select! {
+            biased;
+            // Another request may finalize meanwhile.
+            () = finalized(raft) => return Ok(Vec::new()),
+            obstacles = compare::obstacles(self, raft) => obstacles,
+        };
         // A member that is switching has no peers on etcd's protocol.
         if self.state.borrow().finalized.is_some() { Ok(Vec::new()) } else { obstacles }
     }
 
-    async fn propose_finalize(&self) {
-        // The driver may be finalizing already.
-        let _ = self.send(Command::Finalize).await;
+    async fn finalize(&self, raft: &Handle) -> Result<(), Error> {
+        let attempts = async {
+            loop {
+                // The leader drops the proposal unless every member is connected and runs Quorate. Sending fails if the
+                // driver is finalizing already.
+                let _ = self.send(Command::Finalize).await;
+                if timeout(self.timing.rpc, finalized(raft)).await.is_ok() {
+                    return;
+                }
+            }
+        };
+        timeout(raft.request_timeout(), attempts).await.map_err(|_| Error::Timeout)
+    }
+
+    /// Stops the engine, and with it its streams, once the proposals in flight have finished.
+    async fn drain(&self, raft: &Handle) {
+        let deadline = Instant::now() + self.timing.rpc;
+        // Always waits once, for the requests that clients sent before they saw the GOAWAY.
+        loop {
+            tokio::time::sleep(self.timing.heartbeat).await;
+            if raft.pending_proposals() == 0 || Instant::now() >= deadline {
+                return self.shutdown().await;
+            }
+        }
     }
 
     async fn failed(&self) -> Option<String> {
@@ -164,6 +216,10 @@ impl MixedEngine for Engine {
         let _ = self.send(Command::Stop).await;
         let _ = self.report.clone().wait_for(|_| false).await;
     }
+}
+
+async fn finalized(raft: &Handle) {
+    raft.wait_for(|capabilities| capabilities == Capabilities::ALL).await;
 }
 
 fn stage(members: &[takeover::Member]) -> Stage {

@@ -13,6 +13,7 @@ use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_member::takeover::TakeoverState;
 use quorate_takeover::etcd::{Cluster, EtcdDir, Member, Release, members_in};
+use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
@@ -22,8 +23,6 @@ use super::{Error, Obstacle, PeerProtocols, static_list};
 use crate::own_address;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
-/// Minimum interval between warnings while waiting for a quorum.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// How long an unidentified peer delays a native import. It is bounded, because a proxy may accept the
 /// connections of a member that is down.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -81,7 +80,7 @@ impl<'a> EtcdCluster<'a> {
 
     /// Repeats [`EtcdCluster::find_takeover`]. Returns `None` once a quorum of voters is native or also waits.
     pub async fn wait_for_peers(&self, source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
-        let (mut backoff, mut last_warning, mut quorum_since) = (RETRY_BACKOFF, None::<Instant>, None);
+        let (mut backoff, warnings, mut quorum_since) = (RETRY_BACKOFF, Throttle::default(), None);
         loop {
             let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
             // The protocols come second, because a mixed member that has just started looks ready too.
@@ -101,8 +100,7 @@ impl<'a> EtcdCluster<'a> {
             if quorum_since.is_some_and(|since| !may_be_mixed || since.elapsed() > IDENTIFY_TIMEOUT) {
                 return Ok(None);
             }
-            if last_warning.is_none_or(|last_warning| last_warning.elapsed() > WARNING_INTERVAL) {
-                last_warning = Some(Instant::now());
+            if warnings.allows() {
                 let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
                 tracing::warn!(
                     peer_urls = ?missing.flat_map(|member| &member.peer_urls).collect::<Vec<_>>(),

@@ -182,7 +182,7 @@ async fn run_opened(
     }
     disk_full_gate.shut_down();
     jobs.cancel();
-    tokio::join!(running.stop(), raft.drain_mixed());
+    tokio::join!(running.stop(), raft.engine().drain(&raft));
     supervisor.finish(&outcome).await?;
     announce::shutdown(config, "closed etcd server");
     Ok(outcome)
@@ -229,7 +229,7 @@ async fn transfer_leadership(raft: &consensus::Handle, timeout: Duration) {
     if !raft.is_leader() {
         return;
     }
-    let Some(successor) = raft.successor() else { return };
+    let Some(successor) = raft.engine().successor() else { return };
     match raft.move_leader(successor, timeout).await {
         Ok(()) => tracing::info!(to = format!("{successor:x}"), "leadership transferred before stopping"),
         Err(error) => tracing::warn!(

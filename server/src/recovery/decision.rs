@@ -71,8 +71,8 @@ pub struct FaultState {
     pub is_live_copy: bool,
     /// Whether the WAL is intact and starts at index 1.
     pub wal_is_complete: bool,
-    /// Whether the member belongs to a mixed cluster, which has no automatic replacement.
-    pub is_mixed: bool,
+    /// Whether the cluster can replace a member automatically. A mixed one can't.
+    pub can_replace: bool,
     pub peers: PeerPresence,
     pub force: ForceNewCluster,
     pub on_data_loss: OnDataLoss,
@@ -139,7 +139,7 @@ fn at_start(state: FaultState) -> RecoveryAction {
 fn while_running(state: FaultState) -> RecoveryAction {
     let can_rebuild = state.fault.affects_store() && state.wal_is_complete;
     match state.peers {
-        PeerPresence::Known if !(state.is_mixed && can_rebuild) => replace(state),
+        PeerPresence::Known if state.can_replace || !can_rebuild => replace(state),
         _ if can_rebuild => RecoveryAction::RebuildStore,
         _ => RecoveryAction::Serve,
     }
@@ -148,7 +148,7 @@ fn while_running(state: FaultState) -> RecoveryAction {
 fn replace(state: FaultState) -> RecoveryAction {
     match (state.peers, state.on_data_loss) {
         (PeerPresence::Absent, _) => RecoveryAction::Stop(StopReason::Fault),
-        _ if state.is_mixed => RecoveryAction::Stop(StopReason::Mixed),
+        _ if !state.can_replace => RecoveryAction::Stop(StopReason::Mixed),
         (PeerPresence::Unknown, _) => RecoveryAction::Stop(StopReason::PeersUnknown),
         (PeerPresence::Known, OnDataLoss::Stop) => RecoveryAction::Stop(StopReason::Policy),
         (PeerPresence::Known, OnDataLoss::Replace) => RecoveryAction::Replace,
@@ -178,7 +178,7 @@ mod tests {
             is_running: false,
             is_live_copy: false,
             wal_is_complete: false,
-            is_mixed: false,
+            can_replace: true,
             peers: PeerPresence::Known,
             force: ForceNewCluster::Unset,
             on_data_loss: OnDataLoss::Replace,
@@ -191,7 +191,7 @@ mod tests {
         let all = all.flat_map(|state| [false, true].map(|is_running| FaultState { is_running, ..state }));
         let all = all.flat_map(|state| [false, true].map(|is_live_copy| FaultState { is_live_copy, ..state }));
         let all = all.flat_map(|state| [false, true].map(|wal_is_complete| FaultState { wal_is_complete, ..state }));
-        let all = all.flat_map(|state| [false, true].map(|is_mixed| FaultState { is_mixed, ..state }));
+        let all = all.flat_map(|state| [false, true].map(|can_replace| FaultState { can_replace, ..state }));
         let all = all.flat_map(|state| {
             [PeerPresence::Absent, PeerPresence::Unknown, PeerPresence::Known]
                 .map(|peers| FaultState { peers, ..state })
@@ -211,7 +211,7 @@ mod tests {
             let is_transient = state.fault.is_io_error() || state.fault == Fault::WalEmpty;
             assert!(!is_transient || state.lasted >= GRACE_BEFORE_REPLACEMENT, "{state:?}");
             assert_eq!((state.peers, state.on_data_loss), (PeerPresence::Known, OnDataLoss::Replace), "{state:?}");
-            assert!(!state.is_mixed, "{state:?}");
+            assert!(state.can_replace, "{state:?}");
             assert!(state.is_running || state.fault != Fault::WalVolumeMissing, "{state:?}");
         }
     }
@@ -262,8 +262,8 @@ mod tests {
             (running(alone(store)), RecoveryAction::Serve),
             (FaultState { wal_is_complete: true, ..running(alone(store)) }, RecoveryAction::RebuildStore),
             (running(alone(wal)), RecoveryAction::Serve),
-            (FaultState { is_mixed: true, ..running(store) }, RecoveryAction::Stop(StopReason::Mixed)),
-            (FaultState { is_mixed: true, wal_is_complete: true, ..running(store) }, RecoveryAction::RebuildStore),
+            (FaultState { can_replace: false, ..running(store) }, RecoveryAction::Stop(StopReason::Mixed)),
+            (FaultState { can_replace: false, wal_is_complete: true, ..running(store) }, RecoveryAction::RebuildStore),
         ] {
             assert_eq!(decide(state), expected, "{state:?}");
         }

@@ -14,6 +14,7 @@ use quorate_member::data_dir::Loss;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_member::termination_log;
+use quorate_telemetry::throttle::Throttle;
 use quorate_wal::Wal;
 use tokio::time::Instant;
 
@@ -24,8 +25,6 @@ use crate::bootstrap::{self, PeerHttpClient, static_list};
 use crate::own_address;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(200));
-/// Minimum interval between warnings while waiting for the replacement.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Extra advice for when `--force-new-cluster` is set but ignored, because it is left over from an earlier start.
 const FORCE_IGNORED_HINT: &str = ". The flag already took effect on an earlier start of this member: start it once without the flag, and then with it again";
 /// How many election timeouts to keep retrying when the leader refuses a replacement because this member is "still
@@ -37,13 +36,13 @@ const DUPLICATE_GRACE_ELECTIONS: u32 = 10;
 pub struct ReplacementAttempts {
     process_id: ProcessId,
     first: Option<Instant>,
-    last_warning: Option<Instant>,
+    warnings: Throttle,
 }
 
 impl ReplacementAttempts {
     /// `process_id` is the ID that this process serves at its peer URLs.
     pub fn new(process_id: ProcessId) -> Self {
-        Self { process_id, first: None, last_warning: None }
+        Self { process_id, first: None, warnings: Throttle::default() }
     }
 }
 
@@ -99,8 +98,7 @@ impl<H: Host> Recovery<'_, H> {
             },
             Err(error) => termination_log::chain(&error),
         };
-        if attempts.last_warning.is_none_or(|last_warning| last_warning.elapsed() > WARNING_INTERVAL) {
-            attempts.last_warning = Some(Instant::now());
+        if attempts.warnings.allows() {
             tracing::warn!(
                 peer_urls = ?urls.iter().map(Url::as_str).collect::<Vec<_>>(),
                 reasons,

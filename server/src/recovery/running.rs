@@ -203,7 +203,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 is_running: true,
                 is_live_copy: false,
                 wal_is_complete: self.wal.is_complete() && !is_wal_corrupt,
-                is_mixed: self.raft.mixed().is_some(),
+                can_replace: self.raft.capabilities().member_replacement,
                 peers: if is_alone { PeerPresence::Absent } else { PeerPresence::Known },
                 force: ForceNewCluster::Unset,
                 on_data_loss: self.recovery.config.on_data_loss,
@@ -295,7 +295,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let request = async {
             if raft.is_leader() {
                 // A leader sends snapshots of its store, so a corrupt member must give up leadership.
-                let successor = raft.successor().ok_or(consensus::Error::NoLeader)?;
+                let successor = raft.engine().successor().ok_or(consensus::Error::NoLeader)?;
                 raft.move_leader(successor, raft.request_timeout()).await?;
             }
             let committed = self.store.applied();

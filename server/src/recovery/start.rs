@@ -147,7 +147,7 @@ impl<H: Host> Recovery<'_, H> {
                 is_running: false,
                 is_live_copy: self.host.is_live_copy(self.data_dir),
                 wal_is_complete: report.wal_is_complete,
-                is_mixed: self.data_dir.is_mixed()?,
+                can_replace: !self.data_dir.is_mixed()?,
                 peers: report.peer_presence(),
                 force: self.force(),
                 on_data_loss: self.config.on_data_loss,

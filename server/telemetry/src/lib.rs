@@ -30,6 +30,7 @@ pub mod profile;
 pub mod rotation;
 mod sampler;
 mod sink;
+pub mod throttle;
 pub mod traces;
 pub mod traffic;
 

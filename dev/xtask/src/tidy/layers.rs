@@ -1,4 +1,4 @@
-//! Enforces the layering of the top-level modules in the server and the operator.
+//! Enforces the layering of the top-level modules in the server, consensus and the operator.
 
 use super::File;
 
@@ -44,10 +44,32 @@ const OPERATOR: Crate = Crate {
     shared: &["crd"],
 };
 
+/// The modules of consensus, lowest first. Each may use only those before it.
+const CONSENSUS: &str = "types timing headers observer membership error status options storage integrity transport \
+                         local engine adapter native handler start testing transcript contract lib";
+
 pub(super) fn check(file: &File, violations: &mut Vec<String>) {
+    if let Some(inside) = file.path.strip_prefix("server/consensus/src/").and_then(|path| path.strip_suffix(".rs")) {
+        check_consensus(file, inside, violations);
+    }
     for rules in [SERVER, OPERATOR] {
         if let Some(inside) = file.path.strip_prefix(rules.sources).filter(|path| path.ends_with(".rs")) {
             rules.check(file, inside, violations);
+        }
+    }
+}
+
+fn check_consensus(file: &File, inside: &str, violations: &mut Vec<String>) {
+    let rank = |name: &str| CONSENSUS.split(' ').position(|module| module == name);
+    let own = first_name(inside);
+    if rank(own).is_none() {
+        return violations.push(format!("{}: add the module `{own}` to the layers in {}", file.path, file!()));
+    }
+    let root = "super::".repeat(inside.trim_end_matches("/mod").split('/').count());
+    for (number, named) in named_modules(&file.text.replace(&root, "crate::")) {
+        // A name that isn't a module is an export of `lib`, which may come from any layer.
+        if rank(&named).or(rank("start")) > rank(own) {
+            violations.push(format!("{}:{number}: the module `{own}` must not use `{named}`", file.path));
         }
     }
 }
@@ -121,6 +143,7 @@ mod tests {
             ("server/src/recovery/start.rs", "use crate::bootstrap::Found;"),
             ("server/src/recovery/start.rs", "mod tests {\nuse crate::node::Host;"),
             ("server/src/node.rs", "use crate::{bootstrap, recovery};"),
+            ("server/consensus/src/native/monitor.rs", "use super::removal;\nuse crate::transport::probe;"),
             ("tools/ctl/src/main.rs", "use crate::node::X;"),
             ("operator/src/plan/membership/scale_up.rs", "use crate::observe::View;"),
             ("operator/src/watch.rs", "use crate::reconcile;"),
@@ -136,6 +159,10 @@ mod tests {
             ("server/src/memory.rs", "use crate::{clock, node::{Handle, Status}};"),
             ("server/src/memory.rs", "use crate::{\n    clock,\n    node::{Handle, Status},\n};"),
             ("operator/src/observe/members/auth.rs", "use crate::plan::auth::Found;"),
+            ("server/consensus/src/transport/probe.rs", "use crate::native::Native;"),
+            ("server/consensus/src/transport/probe.rs", "use crate::Handle;"),
+            ("server/consensus/src/transport/mod.rs", "use super::handler::PeerError;"),
+            ("server/consensus/src/unlisted.rs", ""),
             ("operator/src/quorum_size.rs", "use crate::observe::View;"),
         ] {
             assert_eq!(violations(path, refused).len(), 1, "{path}: {refused}");

@@ -59,7 +59,7 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
             if leader != 0 && leader != member.raft().identity().member_id {
                 let mut changes = member.raft().watch_status();
                 tokio::select! {
-                    result = member.raft().forward_lease(leader, op) => match result {
+                    result = member.raft().engine().forward_lease(leader, op) => match result {
                         Ok(result) => return Ok(result),
                         Err(error) => tracing::debug!(%error, "failed to forward lease request to the leader"),
                     },

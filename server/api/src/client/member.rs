@@ -179,7 +179,7 @@ impl Member {
         request: Box<pb::InternalRaftRequest>,
     ) -> Result<apply::Response, Status> {
         const MAX_ATTEMPTS: usize = 3;
-        if self.0.raft.mixed().is_some() {
+        if self.0.raft.capabilities().etcd_version.is_some() {
             mixed::validate(&request)?;
         }
         let mut attempt = 1;
@@ -204,8 +204,8 @@ impl Member {
     }
 
     async fn submit(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, consensus::Error> {
-        match self.0.raft.mixed() {
-            Some(engine) => Box::pin(mixed::propose(self, engine.etcd_version(), request)).await,
+        match self.0.raft.capabilities().etcd_version {
+            Some(version) => Box::pin(mixed::propose(self, version, request)).await,
             None if request.header.is_some() && self.0.store.auth().needs_check_before_proposal() => {
                 Box::pin(async { self.0.raft.propose(proposal::authorize(self, request).await?).await }).await
             }

@@ -31,8 +31,8 @@ impl Service {
             Some((_, attributes)) => format!("member {} ({id:x}) {problem}", attributes.name),
             None => format!("member {id:x} {problem}"),
         };
-        if let Some(mixed) = raft.mixed() {
-            let members = mixed.takeover_status(raft).members;
+        if !raft.capabilities().policy {
+            let members = raft.engine().takeover_status(raft).members;
             let etcd = members.iter().filter(|member| member.server() == Server::Etcd);
             let etcd = etcd.map(|member| describe(member.id, "runs etcd, so switch it to Quorate"));
             return etcd

@@ -36,7 +36,7 @@ impl admin::Probe for Member {
     }
 
     fn etcd_version(&self) -> Option<EtcdVersion> {
-        Some(self.raft().mixed()?.etcd_version())
+        self.raft().capabilities().etcd_version
     }
 
     fn vars(&self) -> Vec<(&'static str, serde_json::Value)> {
@@ -44,7 +44,7 @@ impl admin::Probe for Member {
         let raft = json!({
             "id": format!("{:x}", self.raft().identity().member_id),
             "term": status.term,
-            "commit": self.raft().committed(),
+            "commit": self.raft().engine().committed(),
             "applied": self.raft().applied(),
             "lead": format!("{:x}", status.leader),
         });

@@ -22,9 +22,9 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
         metrics.server.has_leader.set(i64::from(status.leader != 0));
         metrics.server.is_leader.set(i64::from(status.leader == local_id));
         metrics.server.is_learner.set(i64::from(status.is_learner));
-        metrics.server.waiting_voters.set(saturating_i64(member.raft().pending_voters().len() as u64));
+        metrics.server.waiting_voters.set(saturating_i64(member.raft().engine().pending_voters().len() as u64));
         set_counter(&metrics.server.leader_changes, member.raft().leader_changes());
-        metrics.server.proposals_committed.set(saturating_i64(member.raft().committed()));
+        metrics.server.proposals_committed.set(saturating_i64(member.raft().engine().committed()));
         metrics.server.proposals_applied.set(saturating_i64(member.raft().applied()));
         metrics.server.proposals_pending.set(saturating_i64(member.raft().pending_proposals()));
         set_counter(&metrics.server.proposals_failed, member.raft().failed_proposals());

@@ -31,18 +31,16 @@ impl Takeover for Service {
     async fn finalize(&self, request: Request<FinalizeRequest>) -> Result<Response<FinalizeResponse>, Status> {
         let (credentials, _) = Credentials::split(request);
         self.member.authorize(&credentials, Caller::check_admin).await?.confirm(&self.member)?;
-        let obstacles = self.member.raft().finalize_obstacles().await.map_err(status::raft)?.join("; ");
+        let raft = self.member.raft();
+        let obstacles = raft.engine().finalize_obstacles(raft).await.map_err(status::raft)?.join("; ");
         if !obstacles.is_empty() {
             return Err(Status::failed_precondition(format!("etcdserver: can't finalize the takeover: {obstacles}")));
         }
-        self.member.raft().finalize().await.map_err(status::raft)?;
+        raft.engine().finalize(raft).await.map_err(status::raft)?;
         Ok(Response::new(FinalizeResponse {}))
     }
 }
 
 pub(super) fn current_status(raft: &Handle) -> StatusResponse {
-    match raft.mixed() {
-        Some(mixed) => mixed.takeover_status(raft),
-        None => StatusResponse { member_id: raft.identity().member_id, ..Default::default() },
-    }
+    raft.engine().takeover_status(raft)
 }

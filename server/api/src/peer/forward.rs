@@ -1,26 +1,26 @@
 //! Requests that other members forward to the leader for their clients: proposals, read indexes and membership changes.
 
 use quorate_consensus::{
-    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, PeerError, REASON_HEADER, REMOVED_HEADER,
-    SnapshotError,
+    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, PeerError, PeerHandler, REASON_HEADER,
+    REMOVED_HEADER, SnapshotError,
 };
 use quorate_proto::peer;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 pub async fn propose(raft: &Handle, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, Status> {
-    raft.propose_for_peer(request).await.map_err(status)
+    PeerHandler(raft).propose(request).await.map_err(status)
 }
 
 pub async fn read_index(raft: &Handle) -> Result<peer::ReadIndexResponse, Status> {
-    raft.read_index_for_peer().await.map_err(status)
+    PeerHandler(raft).read_index(None).await.map_err(status)
 }
 
 /// Changes the membership. A refusal has the status that etcd sends to clients, because the calling member passes it on
 /// unchanged.
 pub async fn change_member(raft: &Handle, request: Request<peer::MemberChange>) -> Result<peer::MemberChanged, Status> {
     let nonce = request.metadata().get(PROCESS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-    match raft.change_member_for_peer(request.into_inner(), nonce).await {
+    match PeerHandler(raft).change_member(request.into_inner(), nonce).await {
         Ok(()) => Ok(peer::MemberChanged {}),
         Err(PeerError::Raft(error)) => {
             let (reason, mut status) = (error.reason(), crate::status::raft(error));

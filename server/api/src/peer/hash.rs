@@ -32,7 +32,7 @@ pub async fn hash_kv(
     request: peer::HashKvRequest,
 ) -> Result<peer::HashKvResponse, Status> {
     let peer::HashKvRequest { revision, applied, of_compaction } = request;
-    if !raft.catches_up(applied).await {
+    if raft.wait_applied(applied).await.is_err() {
         return Err(Status::unavailable(format!("entry {applied} is not applied here yet")));
     }
     let found = if of_compaction {
@@ -94,7 +94,7 @@ async fn handle(method: Method, State(member): State<Member>, headers: HeaderMap
     let Ok(HashRequest { revision }) = serde_json::from_slice(&body) else {
         return admin::plain_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    let hashed = match member.raft().mixed() {
+    let hashed = match member.raft().capabilities().etcd_version {
         Some(_) => hash_for_etcd(&member, revision).await,
         None => compute_hash(member.store(), revision).await,
     };

@@ -1,34 +1,24 @@
 //! Checks that a call comes from a member of this cluster and is meant for this member. IP addresses are reused.
 //! Without the check, a leader could count acknowledgements from a member of another cluster.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::HeaderMap;
-use parking_lot::Mutex;
 use quorate_consensus::{CLUSTER_ID_HEADER, FROM_HEADER, Identity, NO_MEMBER, TO_HEADER};
+use quorate_telemetry::throttle::Throttle;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-static LAST_MEMBER_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
-static LAST_CLUSTER_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
+static MEMBER_WARNINGS: Throttle = Throttle::new(WARNING_INTERVAL);
+static CLUSTER_WARNINGS: Throttle = Throttle::new(WARNING_INTERVAL);
 /// Rate limit for each kind of mismatch warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-
-fn should_warn(last: &Mutex<Option<Instant>>) -> bool {
-    let now = Instant::now();
-    let mut last = last.lock();
-    let due = last.is_none_or(|last| now.duration_since(last) >= WARNING_INTERVAL);
-    if due {
-        *last = Some(now);
-    }
-    due
-}
 
 /// Checks the headers of a call, and returns the id of the member that calls.
 pub fn check(metadata: &MetadataMap, local: Identity) -> Result<u64, Status> {
     let cluster_id = id(metadata, CLUSTER_ID_HEADER)?;
     if cluster_id != local.cluster_id {
-        if should_warn(&LAST_CLUSTER_WARNING) {
+        if CLUSTER_WARNINGS.allows() {
             tracing::warn!(
                 local_cluster_id = format!("{:x}", local.cluster_id),
                 remote_cluster_id = format!("{cluster_id:x}"),
@@ -44,7 +34,7 @@ pub fn check(metadata: &MetadataMap, local: Identity) -> Result<u64, Status> {
     let (member_id, from) = (id(metadata, TO_HEADER)?, id(metadata, FROM_HEADER)?);
     if member_id != local.member_id {
         // Rate-limit the warning: the peer retries about ten times per second.
-        if member_id != NO_MEMBER && should_warn(&LAST_MEMBER_WARNING) {
+        if member_id != NO_MEMBER && MEMBER_WARNINGS.allows() {
             tracing::warn!(
                 local_member_id = format!("{:x}", local.member_id),
                 remote_peer_id_stream_handler = format!("{:x}", local.member_id),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 
 use futures::Stream;
-use quorate_consensus::Handle;
+use quorate_consensus::{Handle, PeerHandler};
 use quorate_jobs::Lessor;
 use quorate_proto::peer;
 use quorate_proto::peer::member_change::Change;
@@ -31,7 +31,7 @@ impl Service {
         // Check whether the caller was removed before checking the destination member ID, as etcd does. A removed
         // member's view of the cluster is stale, so it could otherwise get an ID mismatch instead of the removal error.
         if let Some(from) = identity::caller(headers.as_ref(), self.raft.identity()) {
-            self.raft.check_member(from).map_err(forward::status)?;
+            PeerHandler(&self.raft).check_member(from).map_err(forward::status)?;
         }
         identity::check(headers, self.raft.identity())
     }

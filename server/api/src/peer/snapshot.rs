@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::{Stream, stream};
-use quorate_consensus::{Handle, PeerError};
+use quorate_consensus::{Handle, PeerError, PeerHandler};
 use quorate_proto::peer::snapshot_answer::Answer;
 use quorate_proto::peer::{self};
 use tonic::{Status, Streaming};
@@ -26,8 +26,8 @@ pub async fn install(
     dir: &Path,
     chunks: Streaming<peer::SnapshotChunk>,
 ) -> Result<Responses, Status> {
-    let transfer = raft.receiving_from(from);
-    let incoming = raft.accept_snapshot(chunks, dir).await.map_err(log_failure)?;
+    let transfer = PeerHandler(&raft).receiving_from(from);
+    let incoming = PeerHandler(&raft).accept_snapshot(chunks, dir).await.map_err(log_failure)?;
     tracing::info!(
         local_member_id = format!("{:x}", raft.identity().member_id),
         remote_snapshot_sender_id = format!("{from:x}"),
@@ -39,7 +39,7 @@ pub async fn install(
     let kept = stream::iter([Ok(peer::SnapshotAnswer { answer: Some(kept) })]);
     let keepalive = if incoming.sender_accepts_keepalives() { KEEPALIVE_INTERVAL } else { Duration::MAX };
     let installed = Box::pin(async move {
-        let response = raft.install_snapshot(incoming).await.map_err(log_failure)?;
+        let response = PeerHandler(&raft).install_snapshot(incoming).await.map_err(log_failure)?;
         transfer.succeeded();
         Ok(Answer::Response(response))
     });

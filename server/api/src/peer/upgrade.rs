@@ -4,6 +4,7 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use quorate_consensus::PeerHandler;
 use quorate_consensus::transport::framed::{APPENDS_PATH, CALLS_PATH, PROTOCOL};
 use tonic::Status;
 use tonic::body::Body;
@@ -28,8 +29,8 @@ pub fn accept(service: &Service, request: Request<Incoming>) -> Result<Response<
         let Ok(upgraded) = hyper::upgrade::on(request).await else { return };
         let connection = Box::new(TokioIo::new(upgraded));
         let served = match has_appends {
-            true => raft.serve_framed_appends(connection).await,
-            false => raft.serve_framed_calls(from, connection).await,
+            true => PeerHandler(&raft).serve_framed_appends(connection).await,
+            false => PeerHandler(&raft).serve_framed_calls(from, connection).await,
         };
         if let Err(error) = served {
             tracing::debug!(%error, "a framed connection ended with an error");

@@ -225,7 +225,7 @@ mod tests {
     use quorate_store::{Options, Writer, apply};
 
     use super::*;
-    use crate::Member;
+    use crate::membership::Member;
 
     const LEADER: u64 = 1;
 

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::acknowledged::{Acknowledged, Acknowledgements, LeaderTerms};
 use super::heartbeat_state::HeartbeatState;
-use crate::transport::{ACKNOWLEDGED_HEADER, REMOVED_HEADER};
+use crate::headers::{ACKNOWLEDGED_HEADER, REMOVED_HEADER};
 
 /// Safety state shared by the peer client and server. The default value is for a process that hasn't started Raft.
 #[derive(Default)]

@@ -2,12 +2,17 @@
 //! two during joint consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use prost::Message;
+use quorate_format::position::Position;
 use quorate_proto::{peer, raftpb};
 
-use crate::types::{Membership, Peer};
+use super::Member;
+use crate::types;
+use crate::types::{Membership, Peer, StoredMembership};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -32,6 +37,13 @@ pub fn decode(data: &[u8]) -> Result<Membership, Error> {
     from_peer(peer::Membership::decode(context)?)
 }
 
+/// Decodes the store's membership.
+pub fn stored_membership(stored: Option<(Position, Bytes)>) -> io::Result<StoredMembership> {
+    let Some((position, data)) = stored else { return Ok(StoredMembership::default()) };
+    let membership = decode(&data).map_err(io::Error::other)?;
+    Ok(StoredMembership::new(types::log_id(position), membership))
+}
+
 /// Encodes the initial membership of a restored cluster from `(id, peer_urls, is_learner)` tuples.
 pub fn entry(members: Vec<(u64, Vec<String>, bool)>) -> Result<Bytes, Error> {
     let voters: BTreeSet<u64> = members.iter().filter(|(_, _, learner)| !learner).map(|(id, _, _)| *id).collect();
@@ -41,14 +53,14 @@ pub fn entry(members: Vec<(u64, Vec<String>, bool)>) -> Result<Bytes, Error> {
 }
 
 /// Returns the members of an encoded membership.
-pub fn members(data: &[u8]) -> Result<Vec<crate::Member>, Error> {
+pub fn members(data: &[u8]) -> Result<Vec<Member>, Error> {
     Ok(list(&decode(data)?))
 }
 
 /// Returns the members as clients see them, ordered by ID.
-pub fn list(membership: &Membership) -> Vec<crate::Member> {
+pub fn list(membership: &Membership) -> Vec<Member> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
-    let members = membership.nodes().map(|(id, node)| crate::Member {
+    let members = membership.nodes().map(|(id, node)| Member {
         id: *id,
         peer_urls: node.peer_urls.clone(),
         is_learner: !voters.contains(id) && !node.wants_vote,
@@ -92,6 +104,9 @@ fn validate(configs: Vec<BTreeSet<u64>>, nodes: BTreeMap<u64, Peer>) -> Result<M
 
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt;
+    use prost::Message;
+
     use super::*;
 
     fn nodes(ids: &[u64]) -> BTreeMap<u64, Peer> {

@@ -2,9 +2,8 @@
 
 use quorate_member::identity::Identity;
 
-use super::reconfigure::{Change, Refusal};
-use super::strict;
-use crate::status::Member;
+use super::change::{Change, Refusal};
+use super::{Member, strict};
 
 /// Logs the members recovered from the store at startup.
 pub fn log_recovered(own: Identity, members: &[Member]) {

@@ -11,10 +11,12 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use quorate_machine::threads;
 use quorate_store::Store;
-use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
+use quorate_wal as wal;
+use quorate_wal::{EntryKind, HardState, Wal, completion};
 
 use crate::membership::convert;
-use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
+use crate::types;
+use crate::types::{Entry, LogId, Proposal, TypeConfig, Vote};
 
 /// Maximum size of the entries in one append message, as in etcd.
 pub(crate) const APPEND_LIMIT_BYTES: usize = 1 << 20;
@@ -271,7 +273,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::LogStore;
-    use crate::snapshot::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
+    use crate::storage::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
     use crate::storage::state_machine::{ForwardedProposals, StateMachine};
     use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 

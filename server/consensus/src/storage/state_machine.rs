@@ -18,17 +18,21 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
+use prost::Message;
 use quorate_format::error_chain;
 use quorate_format::position::Position;
-use quorate_machine::threads::{self, DedicatedThread};
+use quorate_machine::threads;
+use quorate_machine::threads::DedicatedThread;
 use quorate_store::{PreparedSnapshot, Store, Writer, apply};
 use tokio::sync::{oneshot, watch};
 
+use super::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
 use super::log_store::LogStore;
 use crate::membership::convert;
+use crate::membership::convert::stored_membership;
 use crate::observer::Observer;
-use crate::snapshot::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
-use crate::types::{self, Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
+use crate::types;
+use crate::types::{Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
 
 /// Limits of a batch with several entries. They are decoded together, which can make a transaction a hundred times
 /// larger.
@@ -260,12 +264,6 @@ fn members(store: &Store) -> io::Result<BTreeSet<u64>> {
     Ok(stored_membership(store.membership())?.nodes().map(|(id, _)| *id).collect())
 }
 
-pub(crate) fn stored_membership(stored: Option<(Position, bytes::Bytes)>) -> io::Result<StoredMembership> {
-    let Some((position, data)) = stored else { return Ok(StoredMembership::default()) };
-    let membership = convert::decode(&data).map_err(io::Error::other)?;
-    Ok(StoredMembership::new(types::log_id(position), membership))
-}
-
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotDir;
     type SnapshotBuilder = Builder;
@@ -356,7 +354,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 mod tests {
     use std::time::Duration;
 
-    use openraft::storage::RaftSnapshotBuilder;
+    use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
     use prost::Message;
     use quorate_proto::served::etcdserverpb as pb;
     use tempfile::TempDir;

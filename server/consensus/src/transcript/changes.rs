@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use openraft::ChangeMembers;
 
 use super::{Scenario, duration, number, timed};
-use crate::membership::promotion::{self, next_voter};
-use crate::membership::reconfigure::{Change, ChangeContext, ChangeStep, ReconfigOptions, is_learner_ready};
-use crate::membership::removal::{self, RemovalDetector};
+use crate::membership::change::{Change, ChangeStep};
+use crate::membership::rules::{ChangeContext, ReconfigOptions, is_learner_ready, is_quorum};
 use crate::membership::strict;
-use crate::request::quorum;
+use crate::native::monitor;
+use crate::native::reconfigure::next_voter;
+use crate::native::removal::{self, RemovalDetector};
 use crate::types::{Membership, Peer, StoredMembership};
 
 const LEADER: u64 = 1;
@@ -132,9 +133,9 @@ impl Changes {
             has_caught_up: self.has_caught_up(id),
             is_responsive: self.connected.contains_key(&id),
             is_own_request: true,
-            keeps_quorum: change.voters_after(&membership).is_none_or(|voters| {
-                quorum::is_quorum(&self.connected.keys().copied().chain([LEADER]).collect(), &[voters])
-            }),
+            keeps_quorum: change
+                .voters_after(&membership)
+                .is_none_or(|voters| is_quorum(&self.connected.keys().copied().chain([LEADER]).collect(), &[voters])),
             has_committed: true,
             last: LAST_INDEX,
             health,
@@ -182,7 +183,7 @@ impl Changes {
     fn advance(&mut self, time: Duration) -> Vec<String> {
         let (start_time, mut decisions) = (self.now, Vec::new());
         while self.now < start_time + time {
-            self.now += promotion::CHECK_INTERVAL;
+            self.now += monitor::CHECK_INTERVAL;
             decisions.extend(self.check().iter().map(|decision| timed(self.now - start_time, decision)));
         }
         decisions

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Scenario, duration, number, priorities, timed};
-use crate::election::policy::{ElectionAction, ElectionPolicy, ElectionState, Jitter, VoterRank};
-use crate::election::preference::Priorities;
+use crate::native::election::policy::{ElectionAction, ElectionPolicy, ElectionState, Jitter, VoterRank};
+use crate::native::election::preference::Priorities;
 use crate::types::{self, Membership, StoredMembership, Vote};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -163,8 +163,8 @@ impl Elections {
         let campaign = campaign.then(|| format!("member {id} campaigns"));
         let step_down = step_down.then(|| {
             self.term += 1;
-            self.set_vote(id, types::vote(self.term, 0, false).unwrap());
-            format!("member {id} steps down")
+            self.set_vote(id, types::vote(self.term, id, false).unwrap());
+            format!("member {id} steps down and campaigns")
         });
         [step_down, forget_leader, campaign].into_iter().flatten().collect()
     }

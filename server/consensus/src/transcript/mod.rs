@@ -4,11 +4,11 @@
 //! comment. `make fix` regenerates the decisions. Each module here understands the commands of some transcripts, and
 //! passes them to the code that decides:
 //!
-//! - [`elections`] drives `election::policy`
-//! - [`changes`] drives `reconfigure`, `strict`, `promotion` and `removal`
+//! - [`elections`] drives `policy`
+//! - [`changes`] drives `change`, `rules`, `strict` and `removal`
 //! - [`transfers`] drives `transfer`
 //! - [`preferences`] drives `preference`
-//! - [`snapshots`] drives `snapshot::schedule`
+//! - [`snapshots`] drives `snapshot_schedule`
 //! - [`losses`] drives `acknowledged` and `heartbeat_state`
 //! - [`restarts`] drives `vote_gate`
 
@@ -23,7 +23,7 @@ mod transfers;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::election::preference::Priorities;
+use crate::native::election::preference::Priorities;
 
 /// A model of one aspect of a cluster. Time advances and messages arrive only through transcript commands.
 trait Scenario {

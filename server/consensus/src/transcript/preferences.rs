@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::{Scenario, duration, number, priorities, timed};
-use crate::election::preference::{Follower, LeaderState, Preference};
+use crate::native::election::preference::{Follower, LeaderState, Preference};
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_format::position::Position;
 
 use super::{Scenario, duration, number};
-use crate::election::vote_gate::VoteGate;
+use crate::native::election::vote_gate::VoteGate;
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Scenario, duration, number, timed};
-use crate::snapshot::schedule::{CHECK_INTERVAL, Progress, SnapshotSchedule};
+use crate::native::snapshot_schedule::{CHECK_INTERVAL, Progress, SnapshotSchedule};
 use crate::transport::OutgoingSnapshots;
 
 pub struct Snapshots {

@@ -1,12 +1,11 @@
 //! Transcript commands for leadership transfers from member 1.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use quorate_format::position::Position;
 
 use super::{Scenario, number, priorities};
-use crate::election::transfer::{LeaderTransfer, Transferee, choose_successor};
+use crate::native::election::transfer::{Transferee, choose_successor};
 use crate::{Status, types};
 
 #[derive(Default)]
@@ -14,7 +13,8 @@ pub struct Transfers {
     leader: u64,
     term: u64,
     others: BTreeMap<u64, Transferee>,
-    transfer: Option<LeaderTransfer>,
+    /// The term and target.
+    transfer: Option<(u64, u64)>,
 }
 
 impl Scenario for Transfers {
@@ -71,15 +71,14 @@ impl Transfers {
         let Some(target) = choose_successor(self.others.values().copied()) else {
             return "there is no transferee".to_owned();
         };
-        let vote = types::vote(self.term, self.leader, true).unwrap();
-        self.transfer = Some(LeaderTransfer { vote, target, started: Instant::now() });
+        self.transfer = Some((self.term, target));
         format!("member {target} is the transferee")
     }
 
     fn elect(&mut self, winner: u64) -> Option<String> {
         (self.leader, self.term) = (winner, self.term + 1);
         let status = Status { leader: self.leader, term: self.term, ..Status::default() };
-        let has_succeeded = self.transfer?.outcome(&status)?;
+        let has_succeeded = self.transfer.and_then(|(term, target)| status.transfer_outcome(term, target))?;
         self.transfer = None;
         Some(if has_succeeded { "the transfer has succeeded" } else { "the transfer has failed" }.to_owned())
     }

@@ -12,6 +12,24 @@ use parking_lot::Mutex;
 
 use crate::types::TypeConfig;
 
+pub fn log_active(own_id: u64, peer: u64) {
+    tracing::info!(peer_id = format!("{peer:x}"), "peer became active");
+    tracing::info!(
+        stream_reader_type = "stream Message",
+        local_member_id = format!("{own_id:x}"),
+        remote_peer_id = format!("{peer:x}"),
+        "established TCP streaming connection with remote peer"
+    );
+}
+
+pub fn log_inactive(peer: u64, error: impl Display) {
+    tracing::warn!(peer_id = format!("{peer:x}"), %error, "peer became inactive (message send to peer failed)");
+}
+
+pub fn log_unhealthy(peer: u64, error: impl Display) {
+    tracing::warn!(remote_peer_id = format!("{peer:x}"), %error, "prober detected unhealthy status");
+}
+
 pub struct ActivityLog {
     own_id: u64,
     /// How long a peer's RPCs may time out before it counts as inactive.
@@ -29,20 +47,14 @@ impl ActivityLog {
     pub fn on_contact(&self, peer: u64) {
         let was_active = self.last_contact.lock().insert(peer, Instant::now()).is_some();
         if !was_active {
-            tracing::info!(peer_id = format!("{peer:x}"), "peer became active");
-            tracing::info!(
-                stream_reader_type = "stream Message",
-                local_member_id = format!("{:x}", self.own_id),
-                remote_peer_id = format!("{peer:x}"),
-                "established TCP streaming connection with remote peer"
-            );
+            log_active(self.own_id, peer);
         }
     }
 
     pub fn on_unreachable(&self, peer: u64, error: impl Display) {
         let was_active = self.last_contact.lock().remove(&peer).is_some();
         if was_active {
-            tracing::warn!(peer_id = format!("{peer:x}"), %error, "peer became inactive (message send to peer failed)");
+            log_inactive(peer, error);
         }
     }
 

@@ -4,16 +4,16 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::{self, Dialer};
+use quorate_tls::net::dial;
+use quorate_tls::net::dial::Dialer;
 
 use super::DEFAULT_PEER_PORT;
-
-/// Minimum interval between warnings about the same unreachable peer.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+use super::activity_log::log_unhealthy;
 
 /// Peer URLs by member ID, from the newest membership that this member knows.
 #[derive(Clone, Default)]
@@ -24,8 +24,7 @@ struct PeerUrls {
     current: Vec<String>,
     /// The peer URLs before the last update. The member listens there until it restarts with the new ones.
     former: Vec<String>,
-    /// When the peer was last logged as unreachable.
-    last_warning: Option<Instant>,
+    warnings: Throttle,
 }
 
 impl Addresses {
@@ -57,12 +56,9 @@ impl Addresses {
         let mut known = self.0.lock();
         let Some(known) = known.get_mut(&member) else { return };
         match outcome {
-            Ok(()) => known.last_warning = None,
-            Err(_) if known.last_warning.is_some_and(|last_warning| last_warning.elapsed() < WARNING_INTERVAL) => {}
-            Err(error) => {
-                known.last_warning = Some(Instant::now());
-                tracing::warn!("remote-peer-id" = format!("{member:x}"), %error, "prober detected unhealthy status");
-            }
+            Ok(()) => known.warnings.reset(),
+            Err(error) if known.warnings.allows() => log_unhealthy(member, error),
+            Err(_) => {}
         }
     }
 }

@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
-use openraft::OptionalSend;
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use prost::Message;
 use quorate_member::wakeups;
 use quorate_proto::peer::{AppendRequest, AppendResponse};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::network::rpc_error;
 use super::{C, Transport, framed, wire};
 use crate::integrity::fork;
 use crate::storage::log_store::APPEND_LIMIT_BYTES;
-use crate::types::{self, LogId};
+use crate::types;
+use crate::types::LogId;
 
 /// Maximum number of unacknowledged appends to a follower on a LAN. Entries that wait for a free slot are batched into
 /// one append, so a higher limit would only produce smaller batches.
@@ -29,7 +29,7 @@ const LARGE_APPEND_BYTES: usize = APPEND_LIMIT_BYTES / 2;
 /// Round-trip times up to this count as LAN latency, because load alone can cause such delays.
 const LAN_ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Upper bound of the pipelining window at any latency.
-pub const APPENDS_IN_FLIGHT_MAX: usize = 512;
+const APPENDS_IN_FLIGHT_MAX: usize = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
@@ -37,8 +37,13 @@ pub enum Protocol {
     Framed,
 }
 
-/// An append in flight: the leader's term, the previous log ID and the last log ID.
-type InFlight = (u64, Option<LogId>, Option<LogId>);
+/// An append that awaits its response.
+#[derive(Default)]
+struct InFlight {
+    term: u64,
+    prev: Option<LogId>,
+    last: Option<LogId>,
+}
 
 /// Returns the pipelining window: the maximum number of appends in flight. It grows by one per millisecond above
 /// [`LAN_ROUND_TRIP`], so that writes don't queue behind earlier round trips.
@@ -47,43 +52,143 @@ fn window(round_trip: Duration, last_append_bytes: usize) -> usize {
     on_lan.saturating_add(round_trip.saturating_sub(LAN_ROUND_TRIP).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
 }
 
-/// Returns the request side of an append stream. Records each request that gets a response in `sent`.
-pub fn send_requests<S>(
-    input: S,
-    sent: mpsc::Sender<InFlight>,
-    target: u64,
+/// Returns the two sides of one append stream.
+pub fn pipeline(transport: Transport, target: u64, protocol: Protocol) -> (Sender, Receiver) {
+    let ((sent, in_flight), (responses, responded)) = (mpsc::channel(APPENDS_IN_FLIGHT_MAX), watch::channel(0));
+    let receiver = Receiver {
+        opened_in: own_term(&transport),
+        transport: transport.clone(),
+        target,
+        protocol,
+        in_flight,
+        responses,
+    };
+    (Sender { transport, target, protocol, sent, awaited: 0, responded, last: None, last_bytes: 0 }, receiver)
+}
+
+pub struct Sender {
     transport: Transport,
+    target: u64,
     protocol: Protocol,
-) -> impl Stream<Item = AppendRequest>
-where
-    S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
-{
-    let state = (input, sent, transport, None, 0);
-    futures::stream::unfold(state, move |(mut input, sent, transport, last_sent, last_bytes)| async move {
-        // Wait for a free slot in the window before pulling the next request, so that it batches as many entries as
-        // possible.
-        let window = window(transport.round_trip(target), last_bytes);
-        drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window).await.ok()?);
-        let permit = sent.clone().reserve_owned().await.ok()?;
-        let request = tokio::select! {
-            biased;
-            // The response stream is closed. Don't read more entries: they may have been purged.
-            () = sent.closed() => None,
-            request = input.next() => request,
-        }?;
-        let (prev, last) = (request.prev_log_id, request.last_log_id());
-        let (term, request) = (request.vote.leader_id.term, wire::append_request(request));
-        if protocol == Protocol::Grpc || framed::appends::has_response(&request, Option::is_none(&last_sent)) {
-            permit.send((term, prev, last));
+    sent: mpsc::Sender<InFlight>,
+    /// Number of appends so far that get a response, and of those that have got it.
+    awaited: usize,
+    responded: watch::Receiver<usize>,
+    /// The end and size of the previous append.
+    last: Option<LogId>,
+    last_bytes: usize,
+}
+
+impl Sender {
+    pub fn requests(
+        self,
+        input: impl Stream<Item = AppendEntriesRequest<C>> + Unpin,
+    ) -> impl Stream<Item = AppendRequest> {
+        futures::stream::unfold((self, input), |(mut sender, mut input)| async move {
+            // The later openraft builds an append, the more entries it has.
+            sender.wait_for_window().await?;
+            let append = tokio::select! {
+                biased;
+                // The response stream is closed. Don't read more entries: they may have been purged.
+                () = sender.sent.closed() => None,
+                append = input.next() => append,
+            }?;
+            Some((sender.encode(append).await?, (sender, input)))
+        })
+    }
+
+    async fn wait_for_window(&mut self) -> Option<()> {
+        let window = window(self.transport.round_trip(self.target), self.last_bytes);
+        self.responded.wait_for(|responded| self.awaited - responded < window).await.ok().map(drop)
+    }
+
+    async fn encode(&mut self, append: AppendEntriesRequest<C>) -> Option<AppendRequest> {
+        let (term, prev, last) = (types::term(append.vote.leader_id.term), append.prev_log_id, append.last_log_id());
+        let mut request = wire::append_request(append);
+        if self.protocol == Protocol::Grpc || framed::appends::has_response(&request, self.awaited == 0) {
+            self.sent.send(InFlight { term, prev, last }).await.ok()?;
+            self.awaited += 1;
         }
         // Attach the previous entry's checksum for split brain detection, unless this stream sent that entry.
-        let sum = match (transport.integrity().wal(), prev.filter(|_| Some(prev) != last_sent)) {
-            (Some(log), Some(prev)) => fork::checksum_at(log, types::position(&prev)).await,
-            _ => None,
-        };
-        let bytes = request.encoded_len();
-        Some((AppendRequest { sum, ..request }, (input, sent, transport, Some(last), bytes)))
-    })
+        if prev != self.last
+            && let Some((wal, prev)) = self.transport.integrity().wal().zip(prev)
+        {
+            request.sum = fork::checksum_at(wal, types::position(&prev)).await;
+        }
+        (self.last, self.last_bytes) = (last, request.encoded_len());
+        Some(request)
+    }
+}
+
+pub struct Receiver {
+    transport: Transport,
+    target: u64,
+    protocol: Protocol,
+    opened_in: Option<u64>,
+    in_flight: mpsc::Receiver<InFlight>,
+    responses: watch::Sender<usize>,
+}
+
+impl Receiver {
+    /// Records the follower's acknowledgements. Ends after the first append that isn't fully accepted.
+    ///
+    /// openraft polls the stream to its end, even after a leader change. So it must end although the follower is silent.
+    pub fn results(
+        self,
+        responses: impl Stream<Item = Result<AppendResponse, tonic::Status>> + Unpin,
+    ) -> impl Stream<Item = Result<AppendResult<C>, RPCError<C>>> {
+        futures::stream::unfold(Some((self, responses)), |state| async move {
+            let (mut receiver, mut responses) = state?;
+            let response = match receiver.next_response(&mut responses).await? {
+                Ok(response) => response,
+                Err(error) => return Some((Err(error), None)),
+            };
+            let InFlight { term, prev, last } = receiver.in_flight.recv().await?;
+            match wire::append_response(response, prev, last) {
+                Ok(Ok(matched)) if matched == last => {
+                    let index = types::position_or_start(last.as_ref()).index;
+                    receiver.transport.integrity().acknowledged.record(receiver.target, term, index);
+                    receiver.responses.send_modify(|count| *count += 1);
+                    Some((Ok(Ok(last)), Some((receiver, responses))))
+                }
+                result => Some((result.map_err(|error| RPCError::Network(NetworkError::new(&error))), None)),
+            }
+        })
+    }
+
+    async fn next_response(
+        &self,
+        responses: &mut (impl Stream<Item = Result<AppendResponse, tonic::Status>> + Unpin),
+    ) -> Option<Result<AppendResponse, RPCError<C>>> {
+        let mut silent_ticks = 0;
+        loop {
+            let tick = wakeups::next(self.transport.timing().rpc);
+            if let Ok(response) = tokio::time::timeout(tick, responses.next()).await {
+                return Some(response?.map_err(rpc_error));
+            }
+            // After the last request, the follower owes the end of the stream.
+            silent_ticks += u32::from(!self.in_flight.is_empty() || self.in_flight.is_closed());
+            if is_stalled(&self.transport, self.protocol, silent_ticks) || own_term(&self.transport) != self.opened_in {
+                return Some(Err(RPCError::Network(NetworkError::from_string("the follower acknowledges nothing"))));
+            }
+        }
+    }
+}
+
+fn own_term(transport: &Transport) -> Option<u64> {
+    Some(transport.integrity().wal()?.state()?.term)
+}
+
+/// Returns whether to abort a stream whose follower has owed a response for `silent_ticks`, which are an election timeout
+/// apart.
+fn is_stalled(transport: &Transport, protocol: Protocol, silent_ticks: u32) -> bool {
+    let is_full = || transport.integrity().heartbeats().is_some_and(|state| state.is_full(transport.own_id()));
+    match protocol {
+        // Return to gRPC, whose pings distinguish a slow disk from a lost connection.
+        Protocol::Framed => silent_ticks >= 2,
+        // openraft doesn't purge entries that are in flight, so a leader with a full disk could never free WAL space.
+        Protocol::Grpc => silent_ticks >= 10 && is_full(),
+    }
 }
 
 /// Pulls each requested item of `input` in a task, which completes even if the returned stream isn't polled again.
@@ -100,93 +205,21 @@ pub fn pull_in_tasks<T: Send + 'static>(
     futures::stream::unfold(input.boxed(), pull).boxed()
 }
 
-/// Awaits a response, polling `should_abort` every `poll_interval`. Returns `None` once that is true.
-async fn await_unless<T>(
-    response: impl Future<Output = T>,
-    poll_interval: Duration,
-    mut should_abort: impl FnMut() -> bool,
-) -> Option<T> {
-    tokio::pin!(response);
-    loop {
-        match tokio::time::timeout(wakeups::next(poll_interval), &mut response).await {
-            Ok(response) => return Some(response),
-            Err(_) if should_abort() => return None,
-            Err(_) => {}
-        }
-    }
-}
-
-/// Returns whether to abort a stream whose follower has owed a response for `silent_ticks`, which are an election timeout
-/// apart.
-fn is_stalled(transport: &Transport, protocol: Protocol, silent_ticks: u32) -> bool {
-    let is_full = || transport.integrity().heartbeats().is_some_and(|state| state.is_full(transport.own_id()));
-    match protocol {
-        // Return to gRPC, whose pings distinguish a slow disk from a lost connection.
-        Protocol::Framed => silent_ticks >= 2,
-        // openraft doesn't purge entries that are in flight, so a leader with a full disk could never free WAL space.
-        Protocol::Grpc => silent_ticks >= 10 && is_full(),
-    }
-}
-
-/// Returns the response side of an append stream, and records the follower's acknowledgements. Ends after the first
-/// append that isn't fully accepted.
-///
-/// openraft polls it to its end, even after a leader change. So it must end although the follower is silent.
-pub fn read_results(
-    responses: impl Stream<Item = Result<AppendResponse, tonic::Status>> + Unpin,
-    in_flight: mpsc::Receiver<InFlight>,
-    target: u64,
-    transport: Transport,
-    protocol: Protocol,
-) -> impl Stream<Item = Result<AppendResult<C>, RPCError<C>>> {
-    let own_term = |transport: &Transport| Some(transport.integrity().wal()?.state()?.term);
-    let opened_in = own_term(&transport);
-    futures::stream::unfold(Some((responses, in_flight, transport)), move |state| async move {
-        let (mut responses, mut in_flight, transport) = state?;
-        let mut silent_ticks = 0;
-        let should_abort = || {
-            // After the last request, the follower owes the end of the stream.
-            silent_ticks += u32::from(!in_flight.is_empty() || in_flight.is_closed());
-            is_stalled(&transport, protocol, silent_ticks) || own_term(&transport) != opened_in
-        };
-        let Some(response) = await_unless(responses.next(), transport.timing().rpc, should_abort).await else {
-            let reason = "the follower acknowledges nothing";
-            return Some((Err(RPCError::Network(NetworkError::from_string(reason))), None));
-        };
-        let response = match response? {
-            Ok(response) => response,
-            Err(status) => return Some((Err(rpc_error(status)), None)),
-        };
-        let (term, prev, last) = in_flight.recv().await?;
-        match wire::append_response(response, prev, last) {
-            Ok(Ok(matched)) if matched == last => {
-                transport.integrity().acknowledged.record(
-                    target,
-                    types::term(term),
-                    types::position_or_start(last.as_ref()).index,
-                );
-                Some((Ok(Ok(last)), Some((responses, in_flight, transport))))
-            }
-            Ok(result) => Some((Ok(result), None)),
-            Err(error) => Some((Err(RPCError::Network(NetworkError::new(&error))), None)),
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use futures::FutureExt;
+    use futures::{FutureExt, StreamExt};
     use openraft::storage::RaftLogStorage;
+    use quorate_store as store;
+    use quorate_store::Store;
     use quorate_store::backend::MemoryBackend;
-    use quorate_store::{self as store, Store};
 
     use super::*;
     use crate::integrity::heartbeat_state::HeartbeatState;
     use crate::integrity::state::Integrity;
     use crate::storage::log_store::LogStore;
-    use crate::transport::peer::tests::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT, transport};
+    use crate::testing::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT, transport};
 
     #[test]
     fn append_window_grows_with_round_trip_time_and_append_size() {
@@ -201,15 +234,15 @@ mod tests {
         let fixture = Fixture::new();
         let integrity = Integrity::new(OWN_ID, fixture.create_wal(&[OWN_ID]), heartbeats.clone());
         let transport = transport(Duration::from_millis(1)).with_integrity(Arc::new(integrity));
-        let (sent, in_flight) = mpsc::channel(1);
-        let results = read_results(futures::stream::pending(), in_flight, PEER_ID, transport, Protocol::Grpc);
+        let (sender, receiver) = pipeline(transport, PEER_ID, Protocol::Grpc);
+        let results = receiver.results(futures::stream::pending());
         tokio::pin!(results);
-        sent.send((4, None, None)).await.unwrap();
+        sender.sent.send(InFlight::default()).await.unwrap();
         let aborted = tokio::time::timeout(Duration::from_millis(100), results.next()).await;
         assert!(aborted.is_err(), "there is space for the log");
         heartbeats.set_disk_full(true);
         assert!(matches!(tokio::time::timeout(TEST_TIMEOUT, results.next()).await.unwrap(), Some(Err(_))));
-        assert!(results.next().await.is_none() && sent.is_closed());
+        assert!(results.next().await.is_none() && sender.sent.is_closed());
     }
 
     #[tokio::test]
@@ -219,17 +252,17 @@ mod tests {
         let wal = fixture.create_wal(&[OWN_ID]);
         let integrity = Integrity::new(OWN_ID, wal.clone(), Arc::new(HeartbeatState::new(OWN_ID, store, || 1)));
         let transport = transport(Duration::from_millis(1)).with_integrity(Arc::new(integrity));
-        let (_sent, in_flight) = mpsc::channel(1);
-        let results = read_results(futures::stream::pending(), in_flight, PEER_ID, transport, Protocol::Grpc);
+        let (_sender, receiver) = pipeline(transport, PEER_ID, Protocol::Grpc);
+        let results = receiver.results(futures::stream::pending());
         LogStore::new(wal).save_vote(&types::vote(5, PEER_ID, true).unwrap()).await.unwrap();
         assert_eq!(tokio::time::timeout(TEST_TIMEOUT, results.count()).await, Ok(1));
     }
 
     #[tokio::test]
     async fn framed_stream_is_aborted_if_follower_ignores_its_end() {
-        let (_, in_flight) = mpsc::channel(1);
         let transport = transport(Duration::from_millis(1));
-        let results = read_results(futures::stream::pending(), in_flight, PEER_ID, transport, Protocol::Framed);
+        let (_, receiver) = pipeline(transport, PEER_ID, Protocol::Framed);
+        let results = receiver.results(futures::stream::pending());
         assert_eq!(tokio::time::timeout(TEST_TIMEOUT, results.count()).await, Ok(1));
     }
 
@@ -246,12 +279,26 @@ mod tests {
 
     #[tokio::test]
     async fn silent_framed_stream_is_aborted_only_with_appends_in_flight() {
-        let (sent, in_flight) = mpsc::channel(1);
         let transport = transport(Duration::from_millis(1));
-        let results = read_results(futures::stream::pending(), in_flight, PEER_ID, transport, Protocol::Framed);
+        let (sender, receiver) = pipeline(transport, PEER_ID, Protocol::Framed);
+        let results = receiver.results(futures::stream::pending());
         tokio::pin!(results);
         assert!(tokio::time::timeout(Duration::from_millis(20), results.next()).await.is_err());
-        sent.send((4, None, None)).await.unwrap();
+        sender.sent.send(InFlight::default()).await.unwrap();
         assert!(matches!(tokio::time::timeout(TEST_TIMEOUT, results.next()).await.unwrap(), Some(Err(_))));
+    }
+
+    #[tokio::test]
+    async fn each_response_frees_one_slot_of_window() {
+        let (sender, receiver) = pipeline(transport(TEST_TIMEOUT), PEER_ID, Protocol::Grpc);
+        let vote = types::vote(2, OWN_ID, true).unwrap();
+        let append = || AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let mut requests = Box::pin(sender.requests(futures::stream::repeat_with(append)));
+        let mut results =
+            Box::pin(receiver.results(futures::stream::repeat(wire::append_response_to_wire(Ok(None))).map(Ok)));
+        for expected in [APPENDS_IN_FLIGHT, 1, 1] {
+            assert_eq!(std::iter::from_fn(|| requests.next().now_or_never()).count(), expected);
+            assert!(results.next().await.unwrap().is_ok());
+        }
     }
 }

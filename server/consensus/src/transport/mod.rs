@@ -1,15 +1,16 @@
-//! The peer transport: connections, addresses and liveness. [`network`] sends openraft's messages, [`peer`] serves
-//! them, and [`wire`] converts them. The frequent ones move from gRPC to [`framed`] connections.
+//! The outbound side of the peer protocol: connections, addresses and liveness. [`network`] sends openraft's messages,
+//! and [`wire`] converts them. The frequent ones move from gRPC to [`framed`] connections.
 
-mod activity_log;
+pub mod activity_log;
 pub(crate) mod addresses;
 mod append_stream;
+pub(crate) mod forward;
 pub mod framed;
-pub(crate) mod hash;
 pub(crate) mod network;
-pub(crate) mod peer;
 pub(crate) mod probe;
-mod rpc;
+pub(crate) mod rejoin;
+pub(crate) mod rpc;
+mod snapshot;
 mod standby;
 pub mod wire;
 
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use activity_log::ActivityLog;
 use addresses::{Addresses, PeerConnector};
+use futures::StreamExt;
 use hyper_util::rt::TokioIo;
 use openraft::errors::{RPCError, Unreachable};
 use parking_lot::Mutex;
@@ -30,19 +32,20 @@ use quorate_proto::peer::MemberChange;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_telemetry::traffic::{Meter, Metered};
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::{self, Dialer};
-use quorate_tls::net::grpc;
+use quorate_tls::net::dial::Dialer;
+use quorate_tls::net::{dial, grpc};
 use tokio::sync::watch;
 use tonic::transport::{Channel, Uri};
 use tower::Service;
 
-use super::integrity::acknowledged::Acknowledged;
-use super::integrity::state::Integrity;
-use super::membership::reconfigure::Change;
-use super::observer::{Direction, NoopObserver, Observer, SnapshotTransfer};
-use super::status::Status;
-use super::timing::Timing;
-use super::types::TypeConfig;
+use crate::headers::{ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, PROCESS_HEADER, TO_HEADER};
+use crate::integrity::acknowledged::Acknowledged;
+use crate::integrity::state::Integrity;
+use crate::membership::change::Change;
+use crate::observer::{Direction, NoopObserver, Observer, SnapshotTransfer};
+use crate::status::Status;
+use crate::timing::Timing;
+use crate::types::TypeConfig;
 
 type C = TypeConfig;
 
@@ -56,19 +59,6 @@ pub const NO_MEMBER: u64 = 0;
 /// etcd.
 const SNAPSHOT_RELEASE_DELAY: Duration = Duration::from_secs(30);
 
-pub const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
-pub const FROM_HEADER: &str = "x-server-from";
-pub const TO_HEADER: &str = "x-raft-to";
-/// Tells a member what its peer remembers about it, so that it can detect its own data loss. An append carries the last
-/// entry that the member acknowledged. A vote request or a rejection carries the last term in which it was leader.
-pub const ACKNOWLEDGED_HEADER: &str = "x-quorate-acknowledged";
-/// Set on a rejection if the caller was removed from the cluster.
-pub const REMOVED_HEADER: &str = "x-quorate-removed";
-/// Header of refused membership changes: the name of a [`RefusalReason`](quorate_proto::peer::RefusalReason).
-pub const REASON_HEADER: &str = "x-quorate-reason";
-/// Header of membership changes: the nonce of the caller's [`ProcessId`].
-pub const PROCESS_HEADER: &str = "x-quorate-process";
-
 /// Connections to the other members. Each member has one channel per kind of traffic, which is opened on first use, or
 /// in advance with TLS.
 #[derive(Clone)]
@@ -78,7 +68,7 @@ pub struct Transport {
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     upgrades: Arc<Mutex<framed::calls::Upgrades>>,
-    demands: Arc<framed::commits::Demands>,
+    pub(crate) demands: Arc<framed::commits::Demands>,
     /// Peers that respond to heartbeats. The others are offline or were never contacted.
     active: watch::Sender<HashMap<u64, ActivePeer>>,
     activity_log: Arc<ActivityLog>,
@@ -470,3 +460,64 @@ fn connector(
 }
 
 type Connected = TokioIo<Metered<dial::Stream, dyn Meter>>;
+
+#[cfg(test)]
+mod tests {
+    use quorate_telemetry::capture;
+
+    use super::*;
+    use crate::membership::Member;
+    use crate::testing::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT, transport};
+
+    #[tokio::test]
+    async fn probe_reports_unreachable_peers() {
+        let transport = transport(TEST_TIMEOUT);
+        let member = |id| Member { id, peer_urls: vec![Fixture::refusing_url()], is_learner: false };
+        let status = watch::Sender::new(Status { members: vec![member(OWN_ID), member(PEER_ID)], ..Status::default() });
+        transport.track_membership(status.subscribe());
+        while transport.urls(PEER_ID).is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(probe::probe_members(&transport).await, [PEER_ID]);
+    }
+
+    #[test]
+    fn peer_active_and_inactive_are_logged_like_etcd() {
+        let transport = transport(TEST_TIMEOUT);
+        let lines = capture::lines(|| {
+            transport.record_rpc_result(PEER_ID, None);
+            transport.record_rpc_result(PEER_ID, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
+        });
+        assert_eq!(lines[0], r#"{"level":"info","msg":"peer became active","peer-id":"2"}"#);
+        let inactive =
+            r#"{"level":"warn","msg":"peer became inactive (message send to peer failed)","peer-id":"2","error":""#;
+        assert!(lines[1].contains("established TCP streaming connection with remote peer"), "{lines:?}");
+        assert!(lines[2].starts_with(inactive), "{lines:?}");
+    }
+
+    /// Slow log output must not block heartbeats to other peers.
+    #[test]
+    fn peer_activity_lock_is_not_held_while_logging() {
+        let transport = transport(TEST_TIMEOUT);
+        let other = transport.clone();
+        let lines = capture::on_each_line(
+            move || _ = other.is_responsive(PEER_ID),
+            || {
+                transport.record_rpc_result(PEER_ID, None);
+                transport.record_rpc_result(PEER_ID, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
+            },
+        );
+        assert_eq!(lines, 3);
+    }
+
+    #[test]
+    fn only_ongoing_or_successful_snapshot_send_blocks_log_purge() {
+        let transport = transport(TEST_TIMEOUT);
+        let sending = transport.sending_snapshot();
+        assert!(transport.needs_entries_after_snapshot());
+        drop(sending);
+        assert!(!transport.needs_entries_after_snapshot(), "the next attempt sends a newer snapshot");
+        transport.sending_snapshot().succeeded();
+        assert!(transport.needs_entries_after_snapshot());
+    }
+}

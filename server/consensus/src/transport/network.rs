@@ -11,19 +11,19 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use openraft::storage::RaftLogStorage;
 use quorate_proto::peer::peer_client::PeerClient;
-use tokio::sync::mpsc;
 use tonic::transport::Channel;
 
-use super::append_stream::{APPENDS_IN_FLIGHT_MAX, Protocol, pull_in_tasks, read_results, send_requests};
-use super::framed::appends::{self, Upgrade};
-use super::framed::commits;
-use super::{Traffic, Transport, wire};
+use super::append_stream::{Protocol, pipeline, pull_in_tasks};
+use super::framed::appends::Upgrade;
+use super::framed::{appends, commits};
+use super::{Traffic, Transport, snapshot, wire};
 use crate::integrity::fork;
 use crate::observer::Direction;
-use crate::snapshot::checkpoint::{Snapshot, SnapshotDir};
-use crate::snapshot::send;
-use crate::types::{self, Peer, TypeConfig, Vote};
+use crate::storage::checkpoint::{Snapshot, SnapshotDir};
+use crate::types;
+use crate::types::{Peer, TypeConfig, Vote};
 
 type C = TypeConfig;
 
@@ -147,7 +147,7 @@ impl RaftNetworkV2<C> for Network {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<C>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<C>, RPCError<C>> {
         let (prev_id, last_id) = (rpc.prev_log_id, rpc.last_log_id());
         let mut message = wire::append_request(rpc);
@@ -161,7 +161,8 @@ impl RaftNetworkV2<C> for Network {
         let (started, timing) = (Instant::now(), self.transport.timing());
         let last = self.last_heartbeat.take();
         let call = self.transport.append_once(self.target, &self.peer_urls, message);
-        let result = with_timeout(option.hard_ttl(), self.inspect_rejection(call)).await;
+        // openraft suggests the heartbeat interval, but a round trip may take longer.
+        let result = with_timeout(timing.lease, self.inspect_rejection(call)).await;
         // The next heartbeat waits for this response. Don't count that network delay as the leader being late.
         self.last_heartbeat = Some(started + started.elapsed().saturating_sub(timing.heartbeat));
         self.transport.record_rpc_result(self.target, result.as_ref().err());
@@ -193,22 +194,21 @@ impl RaftNetworkV2<C> for Network {
         }
         async move {
             let (target, transport) = (self.target, self.transport.clone());
-            let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
             if let Some(connection) = self.upgrade.take() {
                 let (reported, demand) = transport.demands.register(target);
                 let input = commits::defer(input, demand).boxed();
-                let requests = send_requests(input, sent, target, transport.clone(), Protocol::Framed);
-                let responses = appends::send(connection, requests, reported);
-                return Ok(read_results(responses, in_flight, target, transport, Protocol::Framed).boxed());
+                let (sender, receiver) = pipeline(transport, target, Protocol::Framed);
+                let responses = appends::send(connection, sender.requests(input), reported);
+                return Ok(receiver.results(responses).boxed());
             }
             // End this stream once a framed connection is ready. openraft then opens the next one.
             let input = input.take_until(Box::pin(self.upgrade.prepare(transport.clone(), target)));
-            let requests = send_requests(pull_in_tasks(input), sent, target, transport.clone(), Protocol::Grpc);
-            let request = transport.append_stream_request(target, requests);
+            let (sender, receiver) = pipeline(transport.clone(), target, Protocol::Grpc);
+            let request = transport.append_stream_request(target, sender.requests(pull_in_tasks(input)));
             let mut client = self.client()?;
             // No timeout: the follower sends the response headers immediately, and the keepalive detects a hang.
             let responses = self.inspect_rejection(client.append(request)).await.map_err(rpc_error)?.into_inner();
-            Ok(read_results(responses, in_flight, target, transport, Protocol::Grpc).boxed())
+            Ok(receiver.results(responses).boxed())
         }
         .boxed()
     }
@@ -248,7 +248,7 @@ impl RaftNetworkV2<C> for Network {
             }
             let transfer = self.transport.start_snapshot_transfer(self.target, Direction::Send);
             let last = types::position_or_start(snapshot.meta.last_log_id.as_ref());
-            let sent = send::send(&self.transport, client, self.target, vote, snapshot).await;
+            let sent = snapshot::send(&self.transport, client, self.target, vote, snapshot).await;
             // Remember that the follower has acknowledged the entries in the snapshot. openraft never resends them, so
             // a follower that later loses them must be told that it has lost data.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
@@ -291,9 +291,21 @@ impl RaftNetworkV2<C> for Network {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use futures::StreamExt;
+    use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
+    use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+    use quorate_machine::disk::RealDisk;
+    use quorate_store as store;
+    use quorate_store::Store;
     use quorate_telemetry::capture;
+    use quorate_telemetry::capture::Capture;
 
     use super::*;
+    use crate::storage::checkpoint::SnapshotMeta;
+    use crate::storage::state_machine::StateMachine;
+    use crate::testing::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT, transport};
 
     #[test]
     fn late_heartbeat_is_logged_like_etcd() {
@@ -310,5 +322,50 @@ mod tests {
                 r#""to":"ab","heartbeat-interval":"100ms","expected-duration":"200ms","exceeded-duration":"150ms"}"#
             )]
         );
+    }
+
+    #[tokio::test]
+    async fn snapshot_retry_waits_until_follower_responds() {
+        let dir = tempfile::tempdir().unwrap();
+        let copy = dir.path().join("copy");
+        std::fs::create_dir(&copy).unwrap();
+        let snapshot = SnapshotDir::owned(Arc::new(RealDisk::default()), copy, 0);
+        let snapshot = Snapshot { meta: SnapshotMeta::default(), snapshot };
+        let mut transport = transport(TEST_TIMEOUT);
+        let offline = types::Peer { peer_urls: vec![Fixture::refusing_url()], wants_vote: false };
+        let mut network = transport.new_snapshot_client(PEER_ID, &offline).await;
+        let leader = types::vote(2, OWN_ID, true).unwrap();
+        let capture = Capture::start();
+
+        // openraft creates a new checkpoint as soon as this returns.
+        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(TEST_TIMEOUT));
+        tokio::pin!(sending);
+        let sent = tokio::time::timeout(Duration::from_millis(300), &mut sending).await;
+        assert!(sent.is_err(), "it has not waited for the member: {sent:?}");
+        let line = r#"{"level":"info","msg":"sending merged snapshot","from":"1","to":"2","bytes":0,"size":"0 B"}"#;
+        assert!(capture.lines().iter().any(|logged| logged == line), "{:?}", capture.lines());
+        transport.record_rpc_result(PEER_ID, None);
+        assert!(tokio::time::timeout(TEST_TIMEOUT, sending).await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn failed_checkpoint_is_retried_after_delay() {
+        let dir = tempfile::tempdir().unwrap();
+        let not_a_dir = dir.path().join("file");
+        std::fs::write(&not_a_dir, "").unwrap();
+        let (store, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
+        let mut machine = StateMachine::new(store, writer, Arc::default(), not_a_dir).unwrap();
+        machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        // An error here would be fatal to openraft.
+        let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
+
+        let mut transport = transport(TEST_TIMEOUT);
+        transport.record_rpc_result(PEER_ID, None);
+        let other = types::Peer { peer_urls: vec![Fixture::refusing_url()], wants_vote: false };
+        let mut network = transport.new_snapshot_client(PEER_ID, &other).await;
+        let leader = types::vote(2, OWN_ID, true).unwrap();
+        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(TEST_TIMEOUT));
+        let sent = tokio::time::timeout(Duration::from_millis(300), sending).await;
+        assert!(sent.is_err(), "the next copy is made at once: {sent:?}");
     }
 }

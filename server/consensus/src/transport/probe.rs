@@ -1,14 +1,20 @@
 //! Peer probes: RPCs without side effects that check identity, membership and liveness.
 
+use std::sync::Arc;
+
+use quorate_member::identity::Identity;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::presence_client::PresenceClient;
 use quorate_proto::peer::{ProbeRequest, ProbeResponse, VoteRequest};
+use quorate_tls::net::dial::Dialer;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::{NO_MEMBER, REMOVED_HEADER, Traffic, Transport};
-use crate::Handle;
+use super::{NO_MEMBER, Traffic, Transport};
+use crate::headers::REMOVED_HEADER;
+use crate::observer::NoopObserver;
+use crate::timing::Timing;
 
 /// Set on the probe response of a member that can apply policy entries.
 const POLICY_HEADER: &str = "x-quorate-policy";
@@ -20,19 +26,24 @@ pub fn probe_response() -> Response<ProbeResponse> {
     response
 }
 
-impl Handle {
-    /// Returns whether another member can apply policy entries. `None` if it is unreachable.
-    pub async fn supports_policy(&self, target: u64) -> Option<bool> {
-        let transport = &self.0.transport;
-        let mut client = PresenceClient::new(transport.channel(target, &[], Traffic::Heartbeat).ok()?);
-        let probe = client.probe(transport.request(target, ProbeRequest {}));
-        match timeout(transport.timing().fetch, probe).await.ok()? {
-            Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
-            // A broken connection can be `Internal` too.
-            Err(status) if std::error::Error::source(&status).is_some() => None,
-            Err(status) => lacks_probe(&status).then_some(false),
-        }
+/// Returns whether another member can apply policy entries. `None` if it is unreachable.
+pub async fn supports_policy(transport: &Transport, target: u64) -> Option<bool> {
+    let mut client = PresenceClient::new(transport.channel(target, &[], Traffic::Heartbeat).ok()?);
+    let probe = client.probe(transport.request(target, ProbeRequest {}));
+    match timeout(transport.timing().fetch, probe).await.ok()? {
+        Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
+        // A broken connection can be `Internal` too.
+        Err(status) if std::error::Error::source(&status).is_some() => None,
+        Err(status) => lacks_probe(&status).then_some(false),
     }
+}
+
+/// Returns whether another process serves this member's ID at its peer URLs. Call it before listening on them.
+pub async fn is_already_running(identity: Identity, peer_urls: &[String], timing: Timing, dial: Dialer) -> bool {
+    let member_id = identity.member_id;
+    let transport = Transport::new(identity, timing, dial, Arc::new(NoopObserver));
+    let Ok(channel) = transport.channel(member_id, peer_urls, Traffic::Forward) else { return false };
+    matches!(probe_peer(&transport, member_id, channel).await, Some(Ok(())))
 }
 
 /// Release 90d04af5 lacks the probe service and returns a 404 page, which tonic reports as `Internal`.

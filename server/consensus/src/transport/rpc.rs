@@ -1,12 +1,29 @@
-//! The frequent unary RPCs. Each uses a framed connection if one is open, and gRPC otherwise.
+//! Unary RPCs. The frequent ones use a framed connection if one is open, and gRPC otherwise.
+
+use std::time::Duration;
 
 use quorate_proto::peer;
 use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::request_frame::Request;
+use quorate_proto::peer::response_frame::Response;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::framed::calls::{Request, Response};
 use super::{Traffic, Transport};
+use crate::error::Error;
+use crate::membership::change::Change;
+
+/// Generous, because hashing a large MVCC history is slow. If the peer is down, the connection fails sooner.
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Lease request that only the leader can serve.
+#[derive(Debug, Clone, Copy)]
+pub enum LeaseOp {
+    /// Renews the lease. Returns the granted TTL in seconds, or 0 if the lease doesn't exist.
+    Renew(i64),
+    /// Returns the remaining TTL in whole seconds, or -1 if the lease doesn't exist.
+    TimeToLive(i64),
+}
 
 impl Transport {
     /// Sends a heartbeat. Uses `peer_urls` until the member appears in the membership.
@@ -64,6 +81,36 @@ impl Transport {
         let response = Box::pin(client.propose(self.request(leader, proposals))).await?;
         self.upgrade(leader, Traffic::Forward);
         Ok(response.into_inner())
+    }
+
+    pub(crate) async fn forward_lease(&self, leader: u64, op: LeaseOp) -> Result<i64, Status> {
+        let mut client = self.grpc_client(leader, &[], Traffic::Forward)?;
+        let ttls = match op {
+            LeaseOp::Renew(id) => {
+                let request = self.request(leader, peer::LeaseKeepAliveRequest { ids: vec![id] });
+                client.lease_keep_alive(request).await?.into_inner().ttls
+            }
+            LeaseOp::TimeToLive(id) => {
+                let request = self.request(leader, peer::LeaseTimeToLiveRequest { ids: vec![id] });
+                client.lease_time_to_live(request).await?.into_inner().remaining_ttls
+            }
+        };
+        ttls.first().copied().ok_or_else(|| Status::internal("the leader's response contains no TTL for the lease"))
+    }
+
+    pub(crate) async fn change_members(&self, leader: u64, change: Change) -> Result<(), Error> {
+        let mut client = self.client(leader, Traffic::Forward).map_err(|_| Error::NotLeader)?;
+        client.change_member(self.change_request(leader, change)).await.map(drop).map_err(Error::from_forwarded_change)
+    }
+
+    pub(crate) async fn hash_kv(
+        &self,
+        target: u64,
+        request: peer::HashKvRequest,
+    ) -> Result<peer::HashKvResponse, Status> {
+        let mut client = self.grpc_client(target, &[], Traffic::Forward)?;
+        let response = tokio::time::timeout(HASH_TIMEOUT, client.hash_kv(self.request(target, request))).await;
+        response.map_err(|_| Status::deadline_exceeded("the hash request timed out"))?.map(tonic::Response::into_inner)
     }
 
     fn grpc_client(&self, target: u64, peer_urls: &[String], traffic: Traffic) -> Result<PeerClient<Channel>, Status> {

@@ -8,9 +8,10 @@ use openraft::raft::{
 use quorate_format::position::Position;
 use quorate_proto::peer;
 
+use crate::membership::change::{Change, Replacement};
 use crate::membership::convert;
-use crate::membership::reconfigure::{Change, Replacement};
-use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
+use crate::types;
+use crate::types::{Entry, LogId, Proposal, TypeConfig, Vote};
 
 type C = TypeConfig;
 

@@ -15,7 +15,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration
 /// Runs for the member's lifetime. If its history differs from the majority's, the member exits and is replaced.
 pub async fn check_on_checksum_mismatch(checker: CorruptionChecker) {
     let mut differences = checker.raft.checksum_mismatches();
-    checker.raft.finalized().await;
+    checker.raft.wait_for(|capabilities| capabilities.corruption_checks).await;
     while differences.changed().await.is_ok() {
         tracing::error!(
             local_member_id = format!("{:x}", checker.local_id()),

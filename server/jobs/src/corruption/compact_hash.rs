@@ -8,7 +8,7 @@ use super::comparison::Verdict;
 /// Runs the compaction hash check every `interval`. `None` disables it.
 pub async fn check_compact_hashes(checker: CorruptionChecker, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
-    checker.raft.finalized().await;
+    checker.raft.wait_for(|capabilities| capabilities.corruption_checks).await;
     tracing::info!(
         local_member_id = format!("{:x}", checker.local_id()),
         ?interval,

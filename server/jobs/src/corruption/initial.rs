@@ -16,7 +16,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::fr
 ///
 /// Unreachable members are compared later in the background. etcd skips them.
 pub async fn initial_corruption_check(checker: &CorruptionChecker) {
-    if checker.raft.mixed().is_some() {
+    if !checker.raft.capabilities().corruption_checks {
         tracing::info!("skipped initial corruption check; during a takeover, the data is compared in the background");
         return;
     }

@@ -7,7 +7,7 @@ use super::checker::CorruptionChecker;
 /// Runs the corruption check every `interval`. `None` disables it.
 pub async fn periodic_corruption_check(checker: CorruptionChecker, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
-    checker.raft.finalized().await;
+    checker.raft.wait_for(|capabilities| capabilities.corruption_checks).await;
     tracing::info!(local_member_id = format!("{:x}", checker.local_id()), ?interval, "enabled corruption checking");
     loop {
         tokio::time::sleep(interval).await;

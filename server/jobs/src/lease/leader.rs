@@ -189,9 +189,8 @@ impl TermState<'_> {
         next.map_or(tick, |next| next.saturating_sub(now).min(tick))
     }
 
-    /// A mixed cluster gets no new checkpoints: by default, an etcd leader wouldn't clear them when it renews a lease.
     fn writes_checkpoints(&self) -> bool {
-        self.leader.raft.mixed().is_none()
+        self.leader.raft.capabilities().lease_checkpoints
     }
 
     fn may_revoke(&self) -> bool {

@@ -67,7 +67,7 @@ impl Lessor {
 
     /// Checkpoints the remaining TTL of every lease for the next leader. Call this before a leader shuts down.
     pub async fn checkpoint_all(&self, timeout: Duration) {
-        if !self.is_leader() || self.raft.mixed().is_some() {
+        if !self.is_leader() || !self.raft.capabilities().lease_checkpoints {
             return;
         }
         match tokio::time::timeout(timeout, self.call(LeaseOp::CheckpointAll)).await {

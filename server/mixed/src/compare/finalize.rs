@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use quorate_consensus::{Error, Handle, MixedEngine};
+use quorate_consensus::{Engine, Error, Handle};
 use quorate_format::error_chain;
 use quorate_proto::takeover::{Server, StatusResponse};
 
 use super::digest::{Digest, Part, marker};
 use super::max_hash_time;
-use crate::engine::Engine;
+use crate::engine::MixedEngine;
 use crate::rafthttp;
 
 /// A compaction, an election or a membership change spoils an attempt.
@@ -19,7 +19,7 @@ const MAX_ATTEMPTS: usize = 16;
 const MAX_NAMED_USERS: usize = 20;
 
 /// Compares all members at one log entry. Returns the reasons to refuse finalization, each with its fix.
-pub async fn obstacles(engine: &Engine, raft: &Handle) -> Result<Vec<String>, Error> {
+pub async fn obstacles(engine: &MixedEngine, raft: &Handle) -> Result<Vec<String>, Error> {
     for _ in 0..MAX_ATTEMPTS {
         let (members, status) = (raft.status().members, engine.takeover_status(raft));
         let mut obstacles = known_obstacles(&status);
@@ -55,7 +55,7 @@ pub async fn obstacles(engine: &Engine, raft: &Handle) -> Result<Vec<String>, Er
     Ok(vec!["compactions or elections kept interrupting the comparison of the members, so try again".to_owned()])
 }
 
-async fn fetch(engine: &Engine, raft: &Handle, id: u64, marker: u64) -> Result<Option<Digest>, rafthttp::Error> {
+async fn fetch(engine: &MixedEngine, raft: &Handle, id: u64, marker: u64) -> Result<Option<Digest>, rafthttp::Error> {
     if id == raft.identity().member_id {
         return Ok(engine.digests.complete(marker, raft.request_timeout()).await?);
     }

@@ -17,6 +17,7 @@ use peer::{Error, Peer, Verdict};
 use quorate_consensus::Handle;
 use quorate_proto::takeover::{Comparison, Member, Server, StatusResponse};
 use quorate_store::Store;
+use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::dial::Dialer;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -34,10 +35,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// Publishes each result to `result`. Runs until the future is dropped.
 pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender<Option<Comparison>>) {
     let (mut pause, mut previous) = (MIN_INTERVAL / 2, 0);
-    let [mut results, mut skips, mut failures] = <[LogLimiter; 3]>::default();
+    let [results, skips, failures] = [LOG_INTERVAL; 3].map(Throttle::new);
     loop {
         sleep(std::mem::replace(&mut pause, MIN_INTERVAL)).await;
-        let Some(status) = raft.mixed().map(|mixed| mixed.takeover_status(&raft)) else { continue };
+        let status = raft.engine().takeover_status(&raft);
         // A difference ends with the removal of the member that differs.
         result.send_modify(|known| *known = known.filter(|known| !concerns_removed_member(known, &status)));
         let known = result.borrow().unwrap_or_default();
@@ -69,19 +70,19 @@ pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender
                 bisect(difference, store.compact_revision(), compare).await
             }
             Ok((revision, Verdict::Inconclusive)) => {
-                if skips.allows(false) {
+                if skips.allows() {
                     tracing::info!(revision, "skipped a comparison of key history because of a compaction");
                 }
                 continue;
             }
             Err(error) => {
-                if failures.allows(false) {
+                if failures.allows() {
                     log_failure(previous, &error);
                 }
                 continue;
             }
         };
-        if results.allows(comparison.differing_revision != known.differing_revision) {
+        if results.allows_about(comparison.differing_revision.unsigned_abs()) {
             log_result(previous, comparison);
         }
         result.send_replace(Some(comparison));
@@ -145,22 +146,6 @@ fn log_failure(peer: u64, error: &Error) {
         error = error as &dyn std::error::Error,
         "failed to compare key history with a peer"
     );
-}
-
-/// Limits a repeated log line to one per [`LOG_INTERVAL`].
-#[derive(Default)]
-struct LogLimiter {
-    logged_at: Option<Instant>,
-}
-
-impl LogLimiter {
-    fn allows(&mut self, has_changed: bool) -> bool {
-        let is_due = has_changed || self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
-        if is_due {
-            self.logged_at = Some(Instant::now());
-        }
-        is_due
-    }
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ impl Driver {
                 }
             }
             Command::ReadIndex { as_leader, reply } if is_leader || !as_leader && self.raft.leader() != 0 => {
-                let context = Bytes::copy_from_slice(&self.startup.handle().next_request_id().to_be_bytes());
+                let context = Bytes::copy_from_slice(&self.handle.next_request_id().to_be_bytes());
                 self.requests.add_read(context.clone(), term, reply);
                 self.raft.read_index(context);
             }
@@ -50,7 +50,7 @@ impl Driver {
             Event::SnapshotSent { to, index } => self.raft.on_snapshot_sent(to, index),
             Event::Unreachable(id) => self.raft.on_unreachable(id),
             Event::Fatal(reason) => return Err(Error::Snapshot(reason)),
-            Event::Removed => self.startup.handle().mark_removed(),
+            Event::Removed => self.handle.mark_removed(),
             Event::Finalized(entry) => self.exit = Some(Exit::Finalized(entry)),
         }
         Ok(())

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use quorate_consensus::{self as consensus, Handle, Startup, Status, Timing};
 use quorate_format::position::Position;
 use quorate_member::{data_dir, termination_log};
-use quorate_store::{self as store, apply::Response};
+use quorate_store::apply::Response;
+use quorate_store::{self as store};
 use quorate_wal::{self as wal, Entry, EntryKind};
 pub use requests::Reply;
 use requests::Requests;
@@ -27,7 +28,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::engine::Engine;
+use crate::engine::MixedEngine;
 use crate::raft::{Log, Raft, Settings};
 use crate::rafthttp::{self, Event, Transport};
 use crate::{Protocol, apply, compare};
@@ -98,6 +99,7 @@ pub struct Report {
 struct Driver {
     raft: Raft,
     startup: Startup,
+    handle: Handle,
     storage: Storage,
     transport: Transport,
     report: watch::Sender<Report>,
@@ -142,7 +144,7 @@ pub async fn start(
         }
     };
     finalize::record(&storage, entry).await?;
-    let startup = Startup::new(options, storage.wal.clone(), storage.store.clone(), None);
+    let startup = Startup::new(options, storage.wal.clone(), storage.store.clone());
     let raft = finalize::start_native(startup, &storage, entry, Requests::default(), false).await?;
     Ok((raft, Protocol::Finalized(entry, storage.store)))
 }
@@ -175,7 +177,7 @@ fn spawn(
     let transport = Transport::new(network, event_sender);
     let (report, comparison) = (watch::Sender::<Report>::default(), watch::Sender::new(None));
     let digests = storage.digests.clone();
-    let engine = Engine {
+    let engine = MixedEngine {
         commands: command_sender,
         report: report.subscribe(),
         state,
@@ -183,13 +185,15 @@ fn spawn(
         digests: digests.clone(),
         transport: transport.clone(),
         store: store.clone(),
-        election,
+        wal: storage.wal.clone(),
+        timing: Timing::new(heartbeat, election),
     };
-    let startup = Startup::new(options, storage.wal.clone(), store.clone(), Some(Arc::new(engine)));
-    let handle = startup.handle().clone();
+    let mut startup = Startup::new(options, storage.wal.clone(), store.clone());
+    let handle = startup.serve_with(Arc::new(engine));
     let mut driver = Driver {
         raft,
         startup,
+        handle: handle.clone(),
         storage,
         transport: transport.clone(),
         report: report.clone(),

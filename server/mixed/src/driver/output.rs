@@ -141,7 +141,7 @@ impl Driver {
         if has_new_members {
             self.transport.set_members(members);
             if self.storage.store.is_removed_member(own_id) {
-                self.startup.handle().mark_removed();
+                self.handle.mark_removed();
             }
         }
         if is_new_leader || has_new_members {

@@ -1,11 +1,10 @@
 //! This member's side of all connections.
 
-use std::time::{Duration, Instant};
-
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use quorate_consensus::CLUSTER_ID_HEADER;
 use quorate_member::takeover::EtcdVersion;
+use quorate_telemetry::throttle::Throttle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -22,13 +21,11 @@ pub const QUORATE_HEADER: &str = "x-quorate-mixed";
 /// The position of the finalize entry.
 pub const FINALIZED_HEADER: &str = "x-quorate-finalized";
 
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-
 pub struct Local {
     pub options: Options,
     pub events: mpsc::Sender<Event>,
     pub stop: CancellationToken,
-    pub refusal_warnings: WarningLimit,
+    pub refusal_warnings: Throttle,
     /// Empty until this member has applied its own addition.
     urls: Mutex<String>,
 }
@@ -46,7 +43,7 @@ impl Local {
             options: Options { dial: options.dial.with_http1(), ..options },
             events,
             stop: CancellationToken::new(),
-            refusal_warnings: WarningLimit::default(),
+            refusal_warnings: Throttle::default(),
             urls: Mutex::default(),
         }
     }
@@ -102,21 +99,6 @@ impl Local {
     /// Waits until the event is queued, or Raft has stopped.
     pub async fn report(&self, event: Event) {
         let _ = self.stop.run_until_cancelled(self.events.send(event)).await;
-    }
-}
-
-/// Limits a repeated warning to one per [`WARNING_INTERVAL`].
-#[derive(Default)]
-pub struct WarningLimit(Mutex<Option<Instant>>);
-
-impl WarningLimit {
-    pub fn allow(&self) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
     }
 }
 

@@ -10,14 +10,16 @@ use http::Request;
 use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_backoff::Backoff;
+use quorate_consensus::transport::activity_log;
 use quorate_format::error_chain;
+use quorate_telemetry::throttle::Throttle;
 use quorate_telemetry::traffic::Meter;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::client::{self, Client, Connection};
-use super::local::{Local, Server, WarningLimit, hex};
+use super::local::{Local, Server, hex};
 use super::{Error, Event, PeerInfo, frame, queue, routes};
 use crate::message::{Kind, Message};
 
@@ -141,7 +143,7 @@ impl Peer {
         let timing = self.local.options.timing;
         let mut backoff = Backoff::new(timing.heartbeat / 20, timing.rpc);
         // Separate, so that a refused connection during the peer's restart doesn't hide what the peer then responds.
-        let (connect_warnings, response_warnings) = (WarningLimit::default(), WarningLimit::default());
+        let (connect_warnings, response_warnings) = (Throttle::default(), Throttle::default());
         loop {
             let (error, warnings) = match self.client.connect().await {
                 Ok(mut connection) => {
@@ -157,9 +159,8 @@ impl Peer {
                 if since.elapsed() >= timing.heartbeat {
                     backoff.reset();
                 }
-            } else if !matches!(error, Error::Finalized) && warnings.allow() {
-                let error = error_chain(&error);
-                tracing::warn!(remote_peer_id = hex(self.id), error, "prober detected unhealthy status");
+            } else if !matches!(error, Error::Finalized) && warnings.allows() {
+                activity_log::log_unhealthy(self.id, error_chain(&error));
             }
             let _ = timeout(backoff.next_delay(), self.redial.notified()).await;
         }
@@ -180,17 +181,10 @@ impl Peer {
         }
     }
 
-    /// Users alert on these log lines of etcd, and Bitnami's start script waits for the second.
     fn on_active(&self) {
         self.state.lock().active_since = Some(Instant::now());
         self.local.options.observer.active(self.id, true);
-        tracing::info!(peer_id = hex(self.id), "peer became active");
-        tracing::info!(
-            stream_reader_type = "stream Message",
-            local_member_id = hex(self.local.id()),
-            remote_peer_id = hex(self.id),
-            "established TCP streaming connection with remote peer"
-        );
+        activity_log::log_active(self.local.id(), self.id);
     }
 
     fn on_inactive(&self, error: &Error) {
@@ -201,8 +195,7 @@ impl Peer {
         }
         self.local.options.observer.active(self.id, false);
         self.report_loss();
-        let error = error_chain(error);
-        tracing::warn!(peer_id = hex(self.id), error, "peer became inactive (message send to peer failed)");
+        activity_log::log_inactive(self.id, error_chain(error));
     }
 
     async fn post_all(&self, mut queue: queue::Receiver) {

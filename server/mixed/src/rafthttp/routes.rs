@@ -116,7 +116,7 @@ impl FromRequestParts<Transport> for Sender {
             Ok(sender) => return Ok(sender),
             Err(error) => error,
         };
-        if transport.0.local.refusal_warnings.allow() {
+        if transport.0.local.refusal_warnings.allows() {
             let remote_peer_id = header(&request.headers, FROM_HEADER);
             let remote_peer_cluster_id = header(&request.headers, CLUSTER_ID_HEADER);
             match error {

@@ -309,7 +309,7 @@ async fn call_leader(
         LeaseRpc::Renew => (LeaseOp::Renew(id), 1),
         LeaseRpc::TimeToLive => (LeaseOp::TimeToLive(id), 0),
     };
-    let ttl = raft.forward_lease(raft.leader(), op).await.map_err(|_| Error::LeaderFailed)?;
+    let ttl = raft.engine().forward_lease(raft.leader(), op).await.map_err(|_| Error::LeaderFailed)?;
     Ok((ttl >= min_ttl).then_some(ttl))
 }
 

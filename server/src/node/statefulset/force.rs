@@ -121,7 +121,7 @@ async fn wait_with_data<T>(
     let security = Security::load(config)?;
     let sockets = Sockets::bind(config, &security).await?;
     let decided = async {
-        let mut warnings = Warnings::default();
+        let warnings = Warnings::default();
         loop {
             match check(&security.peer_dialer).await {
                 Ok(result) => return result,

@@ -35,7 +35,7 @@ impl Pod {
         let Recovery { config, dial, host, .. } = *recovery;
         let process_id = ProcessId::new(self.empty_identity(self.ordinal));
         let identified = async {
-            let mut warnings = Warnings::default();
+            let warnings = Warnings::default();
             loop {
                 match self.try_identify(config, dial, process_id.nonce).await {
                     Ok(info) => return info,

@@ -163,5 +163,5 @@ impl Pod {
 
 fn has_joined(raft: &consensus::Handle) -> bool {
     let own_id = raft.identity().member_id;
-    raft.status().members.iter().any(|member| member.id == own_id) && !raft.pending_voters().contains(&own_id)
+    raft.status().members.iter().any(|member| member.id == own_id) && !raft.engine().pending_voters().contains(&own_id)
 }

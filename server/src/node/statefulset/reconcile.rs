@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_consensus::{self as consensus, Change, Replacement};
 use quorate_member::termination_log;
+use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
 
@@ -14,12 +15,11 @@ use super::{POLL_INTERVAL, Pod, scale};
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a terminating pod retries an unavailable API server before it shuts down as a member.
 const API_OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Pod {
     /// Changes the membership whenever this member is the leader.
     pub(super) async fn reconcile(&self, raft: &consensus::Handle, dial: &Dialer) -> Infallible {
-        let mut warnings = Warnings::default();
+        let warnings = Warnings::default();
         loop {
             if raft.is_leader()
                 && let Err(error) = self.apply_next_change(raft, dial).await
@@ -42,7 +42,7 @@ impl Pod {
         let mut outcome = Ok(());
         for change in view.changes() {
             outcome = match change {
-                Change::Replace(Replacement { former_id, .. }) if raft.mixed().is_some() => Err(format!(
+                Change::Replace(Replacement { former_id, .. }) if !raft.capabilities().member_replacement => Err(format!(
                     "a pod has lost its data, and a mixed cluster has no automatic replacement: run `etcdctl member \
                      remove {former_id:x}`, and the pod joins as a new member"
                 )
@@ -60,7 +60,7 @@ impl Pod {
     /// Delays the shutdown of a pod that is scaled away. Kubernetes terminates all such pods at once, and the leader
     /// needs their votes to remove them. The wait ends with the member's removal, or with the pod's grace period.
     pub(in crate::node) async fn wait_while_surplus(&self) {
-        let (mut warnings, mut last_response) = (Warnings::default(), Instant::now());
+        let (warnings, mut last_response) = (Warnings::default(), Instant::now());
         loop {
             let reason = match self.scale.get().await {
                 Ok(scale) if plan::is_surplus(self.ordinal, scale.spec.replicas) => {
@@ -81,14 +81,11 @@ impl Pod {
 
 /// Rate-limits the warnings of a polling loop.
 #[derive(Default)]
-pub struct Warnings {
-    last: Option<Instant>,
-}
+pub struct Warnings(Throttle);
 
 impl Warnings {
-    pub fn log(&mut self, message: &str, reason: &str) {
-        if self.last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-            self.last = Some(Instant::now());
+    pub fn log(&self, message: &str, reason: &str) {
+        if self.0.allows() {
             tracing::warn!(reason, "{message}");
         }
     }

@@ -58,7 +58,7 @@ impl<'a> Siblings<'a> {
 
     /// Waits until the pods of other clusters are empty or scaled away.
     pub async fn wait_for_one_cluster(&mut self) {
-        let mut warnings = Warnings::default();
+        let warnings = Warnings::default();
         while let Some(reason) = self.check().await {
             warnings.log("this pod serves no clients", &reason);
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -133,8 +133,7 @@ impl Authenticator {
 
     async fn token_user(&self, token: &str, raft: &consensus::Handle, store: &Store) -> Result<Option<String>, Status> {
         let find = || store.tokens().user(token, self.now_ms());
-        // etcd's tokens have the index before that of their entry.
-        let first_unapplied = store.applied().index + u64::from(raft.mixed().is_none());
+        let first_unapplied = store.applied().index + 1 - raft.capabilities().token_index_lag;
         let is_unapplied = Tokens::index(token).is_some_and(|index| index >= first_unapplied);
         let found = find();
         if found.is_some() || !is_unapplied {

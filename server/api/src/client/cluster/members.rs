@@ -122,7 +122,7 @@ fn parse(member: &Member, raw_urls: &[String]) -> Result<Vec<Url>, Error> {
     if let Ok(urls) = &mut urls {
         urls.sort();
     }
-    let is_usable = |url: &Url| member.raft().mixed().is_none() || is_safe_for_etcd(url);
+    let is_usable = |url: &Url| member.raft().capabilities().etcd_version.is_none() || is_safe_for_etcd(url);
     urls.ok().filter(|urls| !urls.is_empty() && urls.iter().all(is_usable)).ok_or(Error::BadUrls)
 }
 

@@ -68,7 +68,7 @@ fn status_errors(member: &Member, leader: u64) -> Vec<String> {
         errors.push("etcdserver: no leader".to_owned());
     }
     let own_id = member.raft().identity().member_id;
-    errors.extend(pending_promotion_error(own_id, &member.raft().pending_voters()));
+    errors.extend(pending_promotion_error(own_id, &member.raft().engine().pending_voters()));
     if member.raft().has_full_disk() {
         errors.push(format!("memberID:{own_id} no space left on the disk"));
     }
@@ -126,7 +126,7 @@ impl Maintenance for Service {
             db_size: size.total,
             db_size_in_use: size.in_use,
             leader: raft.leader,
-            raft_index: self.member.raft().committed(),
+            raft_index: self.member.raft().engine().committed(),
             raft_term: raft.term,
             raft_applied_index: self.member.raft().applied(),
             errors: status_errors(&self.member, raft.leader),

@@ -43,7 +43,7 @@ pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<ChunkStrea
     let _ = tokio::time::timeout(READ_BARRIER_TIMEOUT, member.raft().read_barrier()).await;
     let (started, store, metrics) = (Instant::now(), member.store().clone(), metrics.clone());
     let version = member.storage_version().unwrap_or_default();
-    let etcd_version = member.raft().mixed().map(|mixed| mixed.etcd_version());
+    let etcd_version = member.raft().capabilities().etcd_version;
     let (chunks, mut stream) = mpsc::channel(READ_AHEAD_CHUNKS);
     let sending = move || match store.with_export_view(|view| send(view, &version, etcd_version, &chunks)) {
         Ok(()) => metrics.disk.backend_snapshot_duration.observe(started.elapsed().as_secs_f64()),

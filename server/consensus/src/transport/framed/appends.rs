@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use futures::{Stream, StreamExt};
-use quorate_proto::peer::{AppendRequest, AppendResponse};
+use quorate_proto::peer::{AppendRequest, AppendResponse, AppendResponseFrame};
 use tokio::sync::{oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
@@ -11,15 +11,6 @@ use tonic::Status;
 use super::commits::Demand;
 use super::{APPENDS_PATH, Connection, split};
 use crate::transport::Transport;
-
-#[derive(prost::Message)]
-pub(super) struct AppendResponseFrame {
-    #[prost(message, required, tag = "1")]
-    pub response: AppendResponse,
-    /// See [`Demand::has_readers`].
-    #[prost(bool, tag = "2")]
-    pub has_readers: bool,
-}
 
 /// Returns whether the follower responds to an append. A stream's first append tests whether the logs match. Later ones
 /// without entries only announce the commit index, so a response would tell the leader nothing.
@@ -41,7 +32,7 @@ pub(crate) fn send(
         let AppendResponseFrame { response, has_readers } =
             frame.map_err(|error| Status::aborted(error.to_string()))?;
         demand.send_if_modified(|demand| std::mem::replace(&mut demand.has_readers, has_readers) != has_readers);
-        Ok(response)
+        Ok(response.unwrap_or_default())
     })
 }
 

@@ -1,4 +1,4 @@
-//! The caller's side of concurrent requests on a framed connection, and their messages.
+//! The caller's side of concurrent requests on a framed connection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,7 +7,9 @@ use std::time::Instant;
 use futures::{SinkExt, StreamExt};
 use parking_lot::Mutex;
 use quorate_member::wakeups;
-use quorate_proto::peer;
+use quorate_proto::peer::request_frame::Request;
+use quorate_proto::peer::response_frame::Response;
+use quorate_proto::peer::{RequestFrame, ResponseFrame};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{CALLS_PATH, Connection, split};
@@ -15,47 +17,7 @@ use crate::timing::Timing;
 use crate::transport::{Traffic, Transport};
 
 /// Maximum number of calls that wait to be written, and of calls that a peer serves at once.
-pub(super) const MAX_CALLS: usize = 256;
-
-#[derive(prost::Message)]
-pub struct RequestFrame {
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    /// Missing in a ping.
-    #[prost(oneof = "Request", tags = "2, 3, 4")]
-    pub request: Option<Request>,
-}
-
-#[derive(prost::Oneof)]
-pub enum Request {
-    #[prost(message, tag = "2")]
-    AppendOnce(peer::AppendRequest),
-    #[prost(message, tag = "3")]
-    Propose(peer::ProposeRequest),
-    /// With the caller's vote at a time after its reads have arrived.
-    #[prost(message, tag = "4")]
-    ReadIndex(peer::Vote),
-}
-
-#[derive(prost::Message)]
-pub struct ResponseFrame {
-    /// The request's ID. Responses arrive in any order.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    /// Missing if the request was a ping, is unknown or has failed.
-    #[prost(oneof = "Response", tags = "2, 3, 4")]
-    pub response: Option<Response>,
-}
-
-#[derive(PartialEq, prost::Oneof)]
-pub enum Response {
-    #[prost(message, tag = "2")]
-    AppendOnce(peer::AppendResponse),
-    #[prost(message, tag = "3")]
-    Propose(peer::ProposeResponse),
-    #[prost(message, tag = "4")]
-    ReadIndex(peer::ReadIndexResponse),
-}
+pub(crate) const MAX_CALLS: usize = 256;
 
 type Call = (Request, oneshot::Sender<Response>);
 
@@ -177,8 +139,11 @@ impl Transport {
 mod tests {
     use std::time::Duration;
 
-    use super::super::{Reader, Writer};
+    use futures::{SinkExt, StreamExt};
+    use quorate_proto::peer;
+
     use super::*;
+    use crate::transport::framed::{Reader, Writer, split};
 
     fn connect() -> (Caller, Reader<RequestFrame>, Writer<ResponseFrame>) {
         let (ours, theirs) = tokio::io::duplex(1024);

@@ -7,14 +7,17 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
+use prost::Message;
+use quorate_proto::peer;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::types::{self, Entry, LogId, Proposal, TypeConfig};
+use crate::types;
+use crate::types::{Entry, LogId, Proposal, TypeConfig};
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
@@ -165,15 +168,14 @@ impl Announcer {
 /// Returns whether an entry is a put, a delete or a transaction, without decoding all of it.
 fn writes_keys(entry: &Entry) -> bool {
     let EntryPayload::Normal(Proposal(request)) = &entry.payload else { return false };
-    // Their field numbers in `InternalRaftRequest`. prost encodes them before the header.
-    matches!(prost::encoding::decode_key(&mut &request[..]), Ok((4..=6, _)))
+    peer::KeyWrite::decode(request.clone()).is_ok_and(|write| write.request.is_some())
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
     use futures::channel::mpsc;
     use futures::stream::BoxStream;
+    use futures::{FutureExt, StreamExt};
     use prost::Message;
     use quorate_format::position::Position;
     use quorate_proto::served::etcdserverpb::InternalRaftRequest as Request;

@@ -3,12 +3,11 @@
 //!
 //! They are only an optimisation. A member tries the upgrade once gRPC works, and returns to gRPC after any failure.
 //! So older releases need no special case, and only gRPC reports errors. A connection carries either one stream of
-//! [`appends`], or concurrent [`calls`].
+//! [`appends`], or concurrent [`calls`]. `proto/proto/quorate/peer.proto` defines their messages.
 
 pub mod appends;
 pub mod calls;
-pub(super) mod commits;
-mod serve;
+pub(crate) mod commits;
 
 use std::io;
 use std::marker::PhantomData;
@@ -42,13 +41,13 @@ pub type Connection = Box<dyn Io>;
 type Reader<M> = FramedRead<ReadHalf<Connection>, Codec<M>>;
 type Writer<M> = FramedWrite<WriteHalf<Connection>, Codec<M>>;
 
-fn split<In: Message + Default, Out: Message>(connection: Connection) -> (Reader<In>, Writer<Out>) {
+pub(crate) fn split<In: Message + Default, Out: Message>(connection: Connection) -> (Reader<In>, Writer<Out>) {
     let (reader, writer) = tokio::io::split(connection);
     (FramedRead::new(reader, Codec::new()), FramedWrite::new(writer, Codec::new()))
 }
 
 /// Each frame is a 32-bit big-endian length, followed by a message of that length.
-struct Codec<M>(LengthDelimitedCodec, PhantomData<M>);
+pub(crate) struct Codec<M>(LengthDelimitedCodec, PhantomData<M>);
 
 impl<M> Codec<M> {
     fn new() -> Self {
@@ -123,6 +122,8 @@ fn switch_protocols(
 
 #[cfg(test)]
 mod tests {
+    use bytes::BufMut;
+    use prost::Message;
     use quorate_proto::peer::LogId;
 
     use super::*;

@@ -70,7 +70,7 @@ pub fn return_after_outage(world: &mut World) -> Result<(), String> {
         if world.checks.elections.term() != term || components(world, leader)?.wal.purged().index > durable {
             return Err(format!("member {leader} no longer retries its appends to member {follower}"));
         }
-        let missed = components(world, leader)?.raft.committed();
+        let missed = components(world, leader)?.raft.engine().committed();
         world.cluster.restart(follower)?;
         if !world.wait_for(MAX_CATCH_UP_TIME, |world| has_applied(world, follower, missed))? {
             return Err(format!("member {follower} still lags {MAX_CATCH_UP_TIME:?} after its return"));
@@ -97,7 +97,7 @@ pub fn lose_first_snapshot(world: &mut World) -> Result<(), String> {
     }
     world.run_for(ACKNOWLEDGEMENT_TIME)?;
     let is_pending =
-        |world: &World| components(world, leader).is_ok_and(|member| member.raft.pending_voters() == [new]);
+        |world: &World| components(world, leader).is_ok_and(|member| member.raft.engine().pending_voters() == [new]);
     if !is_pending(world) {
         return Err(format!("member {new} was promoted before it could lose its store"));
     }
@@ -127,7 +127,9 @@ pub fn lose_first_snapshot(world: &mut World) -> Result<(), String> {
 /// Purges the leader's applied entries, and returns the index of the last one.
 fn purge_log(world: &mut World, leader: Id) -> Result<u64, String> {
     let applied = components(world, leader)?.raft.applied();
-    world.call(leader, world.election_timeouts(1), async |Components { raft, .. }| raft.purge_applied_log().await)?;
+    world.call(leader, world.election_timeouts(1), async |Components { raft, .. }| {
+        raft.engine().purge_applied_log().await
+    })?;
     world.expect_eventually("the leader has not purged its log", |world| {
         components(world, leader).is_ok_and(|member| member.wal.purged().index >= applied)
     })?;

@@ -59,7 +59,8 @@ fn put_steadily(world: &mut World, leader: Id) -> Result<(), String> {
 }
 
 fn expect_commit_index(world: &mut World, leader: Id, followers: &[Id]) -> Result<(), String> {
-    let committed = |world: &World, host| world.cluster.serving_components(host).map(|member| member.raft.committed());
+    let committed =
+        |world: &World, host| world.cluster.serving_components(host).map(|member| member.raft.engine().committed());
     let expected = committed(world, leader);
     world.run_for(MAX_COMMIT_DELAY)?;
     match followers.iter().find(|follower| committed(world, **follower) < expected) {

@@ -54,7 +54,7 @@ impl Step {
     fn reached_by(components: &Components) -> Option<Self> {
         let Components { raft, wal, store, .. } = components;
         match components.finalized() {
-            _ if raft.mixed().is_none() => Some(Self::Native),
+            _ if raft.capabilities().etcd_version.is_none() => Some(Self::Native),
             Some(entry) if wal.purged() >= entry => Some(Self::Purged),
             Some(entry) if store.applied() >= entry => Some(Self::Applied),
             Some(_) => Some(Self::Recorded),
@@ -130,7 +130,7 @@ impl World {
     fn finalize_after_comparison(&mut self, host: Id) -> Result<(), String> {
         self.cluster.log_fault(format_args!("member {host} proposes to finalize"));
         if let Some(Components { raft, .. }) = self.cluster.serving_components(host) {
-            self.machine(host)?.spawn(async move { drop(raft.finalize().await) });
+            self.machine(host)?.spawn(async move { drop(raft.engine().finalize(&raft).await) });
         }
         Ok(())
     }
@@ -182,7 +182,7 @@ impl World {
 
     fn is_ready(&self, host: Id) -> bool {
         let Some(Components { raft, .. }) = self.cluster.serving_components(host) else { return false };
-        raft.mixed().is_some_and(|mixed| mixed.takeover_status(&raft).stage() == Stage::Ready)
+        raft.engine().takeover_status(&raft).stage() == Stage::Ready
     }
 
     fn has_reached(&self, host: Id, step: Step) -> bool {

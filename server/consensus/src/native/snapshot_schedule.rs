@@ -1,0 +1,81 @@
+//! Decides when to take a snapshot, so that the log can be purged.
+//!
+//! A snapshot is a flush of the store. etcd takes one every `--snapshot-count` entries. Under load, this would write
+//! many tiny files, so a busy member waits for `UNFLUSHED_ENTRIES`. Replaying that many after a crash takes well under
+//! a second.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::adapter::Adapter;
+use crate::local::Local;
+
+/// Number of entries after which even a busy member takes a snapshot.
+const UNFLUSHED_ENTRIES: u64 = 200_000;
+/// A member that applied at least this many entries since the last check is busy, and delays its snapshot until
+/// `UNFLUSHED_ENTRIES`.
+const BUSY_ENTRIES: u64 = 5_000;
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The inputs of the snapshot decision.
+#[derive(Debug, Clone, Copy)]
+pub struct Progress {
+    /// Index of the last applied entry.
+    pub applied: u64,
+    /// Index of the last entry in the newest snapshot.
+    pub snapshot: u64,
+    /// Whether a follower is receiving or has just received a snapshot, and so needs the entries after it.
+    pub is_log_needed: bool,
+}
+
+#[derive(Debug)]
+pub struct SnapshotSchedule {
+    snapshot_count: u64,
+    /// The applied index at the previous check.
+    last_applied: Option<u64>,
+}
+
+impl SnapshotSchedule {
+    pub fn new(snapshot_count: u64) -> Self {
+        Self { snapshot_count, last_applied: None }
+    }
+
+    /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`] in which entries were
+    /// applied.
+    pub fn is_due(&mut self, progress: Progress) -> bool {
+        let Progress { applied, snapshot, is_log_needed } = progress;
+        let is_busy = applied - self.last_applied.unwrap_or(applied) >= BUSY_ENTRIES;
+        self.last_applied = Some(applied);
+        let unflushed = applied.saturating_sub(snapshot);
+        let is_enough = unflushed >= self.snapshot_count && (!is_busy || unflushed >= UNFLUSHED_ENTRIES);
+        // Postpone the snapshot while a follower catches up from an earlier one. A new snapshot would purge the log
+        // entries that this follower needs next.
+        is_enough && !is_log_needed
+    }
+}
+
+/// Starts a task that takes snapshots until Raft shuts down.
+pub fn start(raft: &Arc<Adapter>, local: &Local, snapshot_count: u64) {
+    let (mut applied, transport) = (local.applied.clone(), local.transport.clone());
+    let (raft, mut schedule) = (Arc::downgrade(raft), SnapshotSchedule::new(snapshot_count));
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let Some(raft) = raft.upgrade() else { return };
+            let progress = Progress {
+                applied: applied.borrow().index,
+                snapshot: raft.snapshot_index(),
+                is_log_needed: transport.needs_entries_after_snapshot(),
+            };
+            if schedule.is_due(progress) && raft.take_snapshot().await.is_err() {
+                return;
+            }
+            drop(raft);
+            // Sleep until the next entry is applied, unless a postponed snapshot needs another check.
+            let is_pending = progress.applied.saturating_sub(progress.snapshot) >= snapshot_count;
+            if !is_pending && applied.wait_for(|at| at.index > progress.applied).await.is_err() {
+                return;
+            }
+        }
+    });
+}
