@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use openraft::async_runtime::watch::WatchReceiver;
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
 use quorate_store::Store;

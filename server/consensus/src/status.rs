@@ -46,6 +46,7 @@ fn log_leader(own: u64, before: u64, now: &Status) {
 pub fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader_changes: &AtomicU64) {
     let mut before = None;
     status.send_if_modified(|known| {
+        debug_assert!(now.term >= known.term, "the term never decreases: {known:?}, then {now:?}");
         now.leader_since = if known.leader == now.leader { known.leader_since } else { Some(Instant::now()) };
         if known.leader != now.leader && now.leader != 0 {
             leader_changes.fetch_add(1, Ordering::Relaxed);

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::Stream;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::impls::OneshotResponder;
-use openraft::network::RaftNetworkV2;
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, ClientWriteResult, Precondition, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,

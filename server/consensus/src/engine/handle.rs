@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use openraft::async_runtime::watch::WatchReceiver;
 use quorate_backoff::Backoff;
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;

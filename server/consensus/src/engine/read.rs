@@ -6,8 +6,6 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
-use openraft::Instant as _;
 use quorate_format::position::Position;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -113,7 +111,9 @@ async fn run_round(local: &Local, engines: &Engines) -> ReadResult {
             return Err(changed.map_or(Error::Stopped, |_| Error::LeaderFailed));
         }
     };
-    wait_applied(index, term, local.applied.clone(), status, local.is_stalled.subscribe()).await
+    wait_applied(index, term, local.applied.clone(), status, local.is_stalled.subscribe()).await?;
+    debug_assert!(local.store.applied().index >= index, "a read sees the entry at its read index {index}");
+    Ok(())
 }
 
 /// Waits until this member has applied the read index returned by the leader of `term`.

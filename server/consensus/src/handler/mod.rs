@@ -9,9 +9,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use futures::{Stream, StreamExt};
-use openraft::network::RaftNetworkV2;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use openraft::storage::RaftLogStorage;
+use quorate_machine::mark;
 use quorate_proto::peer;
 use quorate_store as store;
 
@@ -116,6 +115,7 @@ impl<'a> PeerHandler<'a> {
             None => fork::find(wal, &request).await.map(|position| position.term),
         };
         if let Some(term) = forked {
+            mark!("raft: forked history is detected");
             tracing::error!(term, "the leader has another history: this term has had two leaders");
             self.declare_committed_lost();
             return Err(stopped("its log belongs to another history"));
@@ -132,6 +132,7 @@ impl<'a> PeerHandler<'a> {
         let Some(loss) = acknowledged.describe_loss(term, wal.last().index.max(store.applied().index)) else {
             return Ok(());
         };
+        mark!("raft: loss of acknowledged entries is detected");
         let reason = format!("{loss}: the directory was replaced by an older one, or the disk has lost writes");
         self.0.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement });
         Err(PeerError::DataLost(loss))
@@ -157,6 +158,7 @@ impl<'a> PeerHandler<'a> {
     /// Stops this member because the others have lost committed entries. Its data may be the only complete copy, so it
     /// is kept for manual recovery.
     fn declare_committed_lost(self) {
+        mark!("raft: loss of committed entries is detected");
         let reason = CommittedLost(self.0.local().store.applied().index).to_string();
         self.0.declare_fatal(FatalReason { reason, remedy: Remedy::Manual });
     }
@@ -193,6 +195,11 @@ impl<'a> PeerHandler<'a> {
         let request = self.read_vote_request(request)?;
         self.native()?.campaigner.wait_for_vote_gate(types::position_or_start(request.last_log_id.as_ref())).await;
         let response = self.native()?.raft.on_vote(request, is_transfer).await.map_err(stopped)?;
+        let logged_term = || self.0.local().wal.state().map_or(0, |state| state.term);
+        debug_assert!(
+            !response.vote_granted || logged_term() >= types::term(response.vote.leader_id.term),
+            "a vote is in the WAL before it is sent"
+        );
         Ok(wire::vote_response_to_wire(response))
     }
 

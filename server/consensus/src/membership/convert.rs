@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use prost::Message;
 use quorate_format::position::Position;
 use quorate_proto::{peer, raftpb};

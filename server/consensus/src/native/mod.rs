@@ -15,7 +15,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use election::campaign::Campaigner;
 use election::transfer::Transfers;
-use futures::StreamExt;
 use monitor::Monitor;
 use proposer::Proposer;
 use quorate_format::position::Position;

@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use quorate_format::position::Position;
+use quorate_machine::mark;
 use quorate_proto::peer;
 use tokio::sync::Semaphore;
 
@@ -90,6 +91,7 @@ impl ReadIndex {
         let (position, state) = tokio::join!(self.raft.unconfirmed_read_index(), self.raft.vote_and_membership());
         let (position, (vote, membership)) = (position?, state?);
         if Some(vote) != types::vote(position.term, self.local.identity.member_id, true) {
+            mark!("raft: leader is deposed while it takes read index");
             return Err(Error::NotLeader);
         }
         debug_assert!(position.index >= applied, "a read index covers every acknowledged write: {position}, {applied}");

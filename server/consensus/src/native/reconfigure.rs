@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use openraft::ChangeMembers;
 use quorate_format::position::Position;
+use quorate_machine::mark;
 use quorate_member::process_id::ProcessId;
 
 use super::read_index::ReadIndex;
@@ -60,6 +61,7 @@ impl Reconfigurator {
             ChangeStep::Done => Ok(()),
             ChangeStep::TransferLeadership => {
                 self.validate(&change, &membership).await?;
+                mark!("raft: leader transfers leadership before its removal");
                 let successor = handle.engine().successor().ok_or(Error::NotLeader)?;
                 handle.move_leader(successor, self.local.request_timeout).await?;
                 Err(Error::NotLeader)
@@ -98,9 +100,11 @@ impl Reconfigurator {
     /// Leaves joint consensus if a membership change was interrupted between its two entries. Only earlier releases
     /// enter it: a change of one voter takes a single entry.
     async fn finish_joint_change(&self) -> Result<(), Error> {
+        debug_assert!(self.reconfiguring.try_lock().is_err(), "membership changes run one at a time");
         let membership = self.raft.membership();
         match membership.membership().get_joint_config().as_slice() {
             [_, .., target] => {
+                mark!("raft: joint consensus of earlier release is left");
                 tracing::info!(voters = ?target, "completing an interrupted membership change");
                 self.raft.propose_change(ChangeMembers::ReplaceAllVoters(target.clone()), &membership).await
             }

@@ -9,7 +9,7 @@ use futures::{Stream, stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
-use quorate_machine::threads;
+use quorate_machine::{mark, threads};
 use quorate_store::Store;
 use quorate_wal as wal;
 use quorate_wal::{EntryKind, HardState, Wal, completion};
@@ -60,6 +60,7 @@ impl LogStore {
     /// Completes an entry from `entries_stream`. No request is empty: the WAL stores blank entries that way.
     pub async fn load_data(&self, entry: &mut Entry) -> io::Result<()> {
         if matches!(&entry.payload, EntryPayload::Normal(Proposal(data)) if data.is_empty()) {
+            mark!("raft: large entry is read again to apply it");
             let position = types::position(&entry.log_id);
             let stored = self.read_async(position.index, position.index + 1, usize::MAX).await?.pop();
             *entry = stored.ok_or_else(|| io::Error::other(format!("the log lacks the committed entry {position}")))?;
@@ -204,6 +205,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        mark!("raft: conflicting entries are truncated");
         self.wal.truncate_after(types::position_or_start(last.as_ref()).index).map_err(io::Error::other)
     }
 

@@ -18,7 +18,6 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
-use prost::Message;
 use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_machine::threads;
@@ -130,6 +129,7 @@ struct Publisher {
 impl Publisher {
     fn publish(&self, batch: AppliedBatch, started: Instant) {
         let AppliedBatch { last, requesters, outcomes } = batch;
+        debug_assert_eq!(requesters.len(), outcomes.len(), "each entry has one outcome");
         if let Some(observer) = &self.observer {
             observer.applied(outcomes.len(), last.index, started.elapsed());
         }
@@ -327,6 +327,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         drop(threads::spawn_blocking(move || drop(old)));
         self.report_installing(false);
         replaced??;
+        debug_assert_eq!(self.store.applied(), incoming, "a snapshot has the position of its header");
         *self.snapshot.lock() = Some(meta.clone());
         self.publisher.applied.send_replace(self.store.applied());
         log("applied snapshot");

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use prost::Message;
+use quorate_machine::mark;
 use quorate_member::wakeups;
 use quorate_proto::peer::{AppendRequest, AppendResponse};
 use tokio::sync::{mpsc, watch};
@@ -169,6 +170,7 @@ impl Receiver {
             // After the last request, the follower owes the end of the stream.
             silent_ticks += u32::from(!self.in_flight.is_empty() || self.in_flight.is_closed());
             if is_stalled(&self.transport, self.protocol, silent_ticks) || own_term(&self.transport) != self.opened_in {
+                mark!("raft: silent append stream is aborted");
                 return Some(Err(RPCError::Network(NetworkError::from_string("the follower acknowledges nothing"))));
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt;
+use quorate_machine::mark;
 use quorate_proto::peer::{ProposeOutcome, ProposeRequest};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -91,6 +91,7 @@ async fn send_batch(
     let (data, decided): (Vec<_>, Vec<_>) = batch.into_iter().map(|waiting| (waiting.data, waiting.decided)).unzip();
     let is_successor = |member: u64| member != 0 && member != leader;
     if is_successor(status.borrow().leader) {
+        mark!("raft: leader changes before proposals are forwarded");
         for decided in decided {
             // The requester may have stopped waiting.
             let _ = decided.send(ProposeOutcome::NotLeader);

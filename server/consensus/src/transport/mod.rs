@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 
 use activity_log::ActivityLog;
 use addresses::{Addresses, PeerConnector};
-use futures::StreamExt;
 use hyper_util::rt::TokioIo;
 use openraft::errors::{RPCError, Unreachable};
 use parking_lot::Mutex;

@@ -11,7 +11,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::RaftLogStorage;
+use quorate_machine::mark;
 use quorate_proto::peer::peer_client::PeerClient;
 use tonic::transport::Channel;
 
@@ -242,6 +242,7 @@ impl RaftNetworkV2<C> for Network {
         let client = self.client()?;
         let sending = async {
             if snapshot.snapshot.location().is_none() {
+                mark!("raft: checkpoint for follower has failed");
                 // openraft requests a new checkpoint as soon as this returns.
                 tokio::time::sleep(CHECKPOINT_RETRY_DELAY).await;
                 return Err(StreamingError::Unreachable(Unreachable::from_string("the store could not be copied")));

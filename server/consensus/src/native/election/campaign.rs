@@ -14,12 +14,11 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::Instant as _;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::VoteRequest;
 use quorate_backoff::Backoff;
 use quorate_format::position::Position;
+use quorate_machine::mark;
 use quorate_member::wakeups;
 use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::address::Address;
@@ -121,6 +120,7 @@ impl Campaigner {
                     "leadership transfer failed; stepping down to campaign again"
                 );
             }
+            mark!("raft: leader campaigns after failed transfer");
             self.raft.set_election_timer(true);
             return Ok(Some(pause));
         }
@@ -128,6 +128,7 @@ impl Campaigner {
             let leader = vote.leader_id.voted_for;
             tracing::info!(leader = format!("{leader:x}"), "the leader's process has exited");
             self.local.transport.activity_log().on_unreachable(leader, "connection refused");
+            mark!("raft: follower drops lease of exited leader");
             self.raft.forget_leader(vote).await?;
         }
         if campaign && self.may_campaign() {
@@ -184,6 +185,7 @@ impl Campaigner {
             if delay.is_zero() {
                 return;
             }
+            mark!("raft: vote waits for logs of peers");
             // Wakes early when another voter reports its last log position.
             let _ = tokio::time::timeout(delay, others.changed()).await;
         }

@@ -7,8 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Instant as _;
-use openraft::async_runtime::watch::WatchReceiver;
 use quorate_member::wakeups;
 use tokio::sync::watch;
 

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_member::wakeups;
 
