@@ -1,6 +1,7 @@
 //! Auto-escaping HTML templates, which prevent cross-site scripting (XSS).
 //!
-//! [`html!`] takes a literal template and escapes every argument that isn't already [`Html`].
+//! [`html!`] takes a literal template and escapes every argument that isn't already [`Html`]. Unlike with `maud`,
+//! templates are plain HTML, and apostrophes are escaped too.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,4 +1,7 @@
 //! Generates the software bill of materials (SBOM) and the licence notices for our binaries.
+//!
+//! `cargo-cyclonedx` writes one SBOM per crate or binary, and omits the static glibc and libstdc++. The notices would
+//! still need this list of components.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
