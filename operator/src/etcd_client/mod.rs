@@ -10,9 +10,6 @@ use std::time::Duration;
 
 use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, HashKvRequest, MemberAddRequest, MemberListRequest,
     MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
@@ -20,17 +17,14 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::policy;
 use quorate_proto::policy::change::Change;
-use quorate_proto::policy::policy_client::PolicyClient;
-use quorate_proto::takeover::takeover_client::TakeoverClient;
 use quorate_proto::takeover::{self, FinalizeRequest};
+pub use quorate_rpc::Token;
+use quorate_rpc::{Call, Connection};
 use quorate_tls::client::Connector;
 use quorate_tls::net::address::{self, Address};
 use quorate_tls::net::dial::Dialer;
-use quorate_tls::net::grpc;
 use rustls::ClientConfig;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 /// Timeout for connecting and for reads.
 const RPC_TIMEOUT: Duration = Duration::from_secs(3);
@@ -86,16 +80,12 @@ pub struct MemberEndpoint {
     pub has_peer_tls: bool,
 }
 
-/// An auth token from the Authenticate RPC.
-pub type Token = AsciiMetadataValue;
-
 /// A connection to one member.
 #[derive(Clone, Debug)]
 pub struct Client {
     member: String,
-    channel: Channel,
+    connection: Connection,
     is_tls: bool,
-    token: Option<Token>,
 }
 
 impl Client {
@@ -116,15 +106,11 @@ impl Client {
         tls: Option<Arc<ClientConfig>>,
     ) -> Result<Self, Error> {
         let member = member.to_owned();
-        let address = match address {
-            Ok(address) => address,
-            Err(source) => return Err(Error::Address { member, source }),
-        };
+        let address = address.map_err(|source| Error::Address { member: member.clone(), source })?;
         let is_tls = address.is_tls();
         let dial = tls.map(|config| Dialer::new(Connector::fixed(config))).unwrap_or_default();
-        let endpoint = grpc::endpoint(&address).connect_timeout(RPC_TIMEOUT);
-        match endpoint.connect_with_connector(dial.connector(address)).await {
-            Ok(channel) => Ok(Self { member, channel, is_tls, token: None }),
+        match Connection::open(dial, address, RPC_TIMEOUT).await {
+            Ok(connection) => Ok(Self { member, connection, is_tls }),
             Err(source) => Err(Error::Connect { member, source }),
         }
     }
@@ -138,56 +124,36 @@ impl Client {
         &self.member
     }
 
-    fn rpc_error(&self, status: Status) -> Error {
-        Error::Rpc { member: self.member.clone(), status: Box::new(status) }
-    }
-
     pub async fn status(&self) -> Result<StatusResponse, Error> {
-        let call = MaintenanceClient::new(self.channel.clone())
-            .status(self.request(RPC_TIMEOUT, StatusRequest::default()))
-            .await;
-        call.map(tonic::Response::into_inner).map_err(|status| self.rpc_error(status))
+        self.call(RPC_TIMEOUT, StatusRequest {}).await
     }
 
     /// Returns the member list, read linearizably.
     pub async fn members(&self) -> Result<MemberListResponse, Error> {
-        let request = self.request(RPC_TIMEOUT, MemberListRequest { linearizable: true });
-        let call = ClusterClient::new(self.channel.clone()).member_list(request).await;
-        call.map(tonic::Response::into_inner).map_err(|status| self.rpc_error(status))
+        self.call(RPC_TIMEOUT, MemberListRequest { linearizable: true }).await
     }
 
     pub async fn add_learner(&self, peer_url: &str) -> Result<(), Error> {
         let request = MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner: true };
-        let call = ClusterClient::new(self.channel.clone()).member_add(self.request(PROPOSAL_TIMEOUT, request)).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.propose(request).await
     }
 
     pub async fn promote(&self, id: u64) -> Result<(), Error> {
-        let request = self.request(PROPOSAL_TIMEOUT, MemberPromoteRequest { id });
-        let call = ClusterClient::new(self.channel.clone()).member_promote(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.propose(MemberPromoteRequest { id }).await
     }
 
     pub async fn update(&self, id: u64, peer_url: &str) -> Result<(), Error> {
-        let request = self.request(PROPOSAL_TIMEOUT, MemberUpdateRequest { id, peer_ur_ls: vec![peer_url.to_owned()] });
-        let call = ClusterClient::new(self.channel.clone()).member_update(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.propose(MemberUpdateRequest { id, peer_ur_ls: vec![peer_url.to_owned()] }).await
     }
 
     pub async fn remove(&self, id: u64) -> Result<(), Error> {
-        let request = self.request(PROPOSAL_TIMEOUT, MemberRemoveRequest { id });
-        let call = ClusterClient::new(self.channel.clone()).member_remove(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.propose(MemberRemoveRequest { id }).await
     }
 
     /// Returns HashKV at `revision`. The hash depends on the compact revision, so this first compacts to `compacted` if
     /// necessary.
     pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<i64, Error> {
-        let hash_at = async |revision| {
-            let request = self.request(MAINTENANCE_TIMEOUT, HashKvRequest { revision });
-            let call = MaintenanceClient::new(self.channel.clone()).hash_kv(request).await;
-            call.map(tonic::Response::into_inner).map_err(|status| self.rpc_error(status))
-        };
+        let hash_at = |revision| self.call(MAINTENANCE_TIMEOUT, HashKvRequest { revision });
         let response = hash_at(revision).await?;
         if response.compact_revision >= compacted {
             return Ok(response.hash.into());
@@ -200,73 +166,66 @@ impl Client {
 
     /// Compacts history before `revision`, and waits for the physical compaction.
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
-        let request = self.request(MAINTENANCE_TIMEOUT, CompactionRequest { revision, physical: true });
-        let call = KvClient::new(self.channel.clone()).compact(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.call(MAINTENANCE_TIMEOUT, CompactionRequest { revision, physical: true }).await.map(drop)
     }
 
     /// Defragments this member, which may block its other requests meanwhile.
     pub async fn defragment(&self) -> Result<(), Error> {
-        let request = self.request(MAINTENANCE_TIMEOUT, DefragmentRequest {});
-        let call = MaintenanceClient::new(self.channel.clone()).defragment(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.call(MAINTENANCE_TIMEOUT, DefragmentRequest {}).await.map(drop)
     }
 
     /// Disarms the NOSPACE alarm of member `id`.
     pub async fn disarm_nospace(&self, id: u64) -> Result<(), Error> {
         let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Nospace.into());
-        let request = self.request(PROPOSAL_TIMEOUT, AlarmRequest { action, member_id: id, alarm });
-        let call = MaintenanceClient::new(self.channel.clone()).alarm(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.propose(AlarmRequest { action, member_id: id, alarm }).await
     }
 
     /// Transfers leadership. Only the leader accepts this request.
     pub async fn move_leader(&self, to: u64) -> Result<(), Error> {
-        let request = self.request(PROPOSAL_TIMEOUT, MoveLeaderRequest { target_id: to });
-        let call = MaintenanceClient::new(self.channel.clone()).move_leader(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.propose(MoveLeaderRequest { target_id: to }).await
     }
 
     /// Returns the member's view of a takeover, or `None` if it runs etcd, which lacks that service.
     pub async fn takeover_status(&self) -> Result<Option<takeover::StatusResponse>, Error> {
-        let request = self.request(RPC_TIMEOUT, takeover::StatusRequest {});
-        match TakeoverClient::new(self.channel.clone()).status(request).await {
-            Ok(response) => Ok(Some(response.into_inner())),
-            Err(status) if status.code() == Code::Unimplemented => Ok(None),
-            Err(status) => Err(self.rpc_error(status)),
-        }
+        self.read_if_implemented(takeover::StatusRequest {}).await
     }
 
     pub async fn finalize_takeover(&self) -> Result<(), Error> {
-        let request = self.request(MAINTENANCE_TIMEOUT, FinalizeRequest {});
-        let call = TakeoverClient::new(self.channel.clone()).finalize(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.call(MAINTENANCE_TIMEOUT, FinalizeRequest {}).await.map(drop)
     }
 
     /// Returns the quotas, user limits and leader priorities, or `None` if the member lacks that service.
     pub async fn policy(&self) -> Result<Option<policy::GetResponse>, Error> {
-        let request = self.request(RPC_TIMEOUT, policy::GetRequest {});
-        match PolicyClient::new(self.channel.clone()).get(request).await {
-            Ok(response) => Ok(Some(response.into_inner())),
-            Err(status) if status.code() == Code::Unimplemented => Ok(None),
-            Err(status) => Err(self.rpc_error(status)),
-        }
+        self.read_if_implemented(policy::GetRequest {}).await
     }
 
     /// Applies all changes or none.
     pub async fn update_policy(&self, changes: Vec<Change>) -> Result<(), Error> {
         let changes = changes.into_iter().map(|change| policy::Change { change: Some(change) }).collect();
-        let request = self.request(PROPOSAL_TIMEOUT, policy::UpdateRequest { changes });
-        let call = PolicyClient::new(self.channel.clone()).update(request).await;
-        call.map(drop).map_err(|status| self.rpc_error(status))
+        self.propose(policy::UpdateRequest { changes }).await
     }
 
-    fn request<T>(&self, timeout: Duration, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        request.set_timeout(timeout);
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.clone());
+    async fn read_if_implemented<C: Call>(&self, request: C) -> Result<Option<C::Response>, Error> {
+        match self.call(RPC_TIMEOUT, request).await {
+            Err(Error::Rpc { status, .. }) if status.code() == Code::Unimplemented => Ok(None),
+            response => response.map(Some),
         }
-        request
+    }
+
+    async fn propose(&self, request: impl Call) -> Result<(), Error> {
+        self.call(PROPOSAL_TIMEOUT, request).await.map(drop)
+    }
+
+    /// Never retries: the next reconcile observes the outcome.
+    async fn call<C: Call>(&self, timeout: Duration, request: C) -> Result<C::Response, Error> {
+        self.with_timeout(timeout).call(request).await.map_err(|status| self.rpc_error(status))
+    }
+
+    fn with_timeout(&self, timeout: Duration) -> Connection {
+        Connection { timeout: Some(timeout), ..self.connection.clone() }
+    }
+
+    fn rpc_error(&self, status: Status) -> Error {
+        Error::Rpc { member: self.member.clone(), status: Box::new(status) }
     }
 }

@@ -9,18 +9,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::secret;
-use quorate_proto::etcdserverpb::auth_client::AuthClient;
-use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_proto::etcdserverpb::{AuthenticateRequest, Compare};
+use quorate_proto::etcdserverpb::watch_client::WatchClient;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_rpc::{Call, Connection};
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
-use quorate_tls::net::grpc;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
 
 use crate::report::Reason;
 
@@ -28,6 +27,8 @@ use crate::report::Reason;
 pub const OPERATIONS_MAX: usize = 128;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
+/// A watch fragment has about 2 MiB, unless a single value is larger. A list of leases takes 11 bytes per lease.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Hint appended to authentication and permission errors.
 const ACCESS_ADVICE: &str = "use --user or a client certificate of a user with the role root";
 
@@ -90,22 +91,9 @@ pub fn is_rate_limited(status: &Status) -> bool {
     status.message().contains("too many requests")
 }
 
-/// Builds a txn compare for one key.
-pub fn compare(key: &Bytes, result: CompareResult, wanted: TargetUnion) -> Compare {
-    let target = match wanted {
-        TargetUnion::Version(_) => CompareTarget::Version,
-        TargetUnion::CreateRevision(_) => CompareTarget::Create,
-        TargetUnion::ModRevision(_) => CompareTarget::Mod,
-        TargetUnion::Value(_) => CompareTarget::Value,
-        TargetUnion::Lease(_) => CompareTarget::Lease,
-    };
-    Compare {
-        result: result.into(),
-        target: target.into(),
-        key: key.clone(),
-        target_union: Some(wanted),
-        ..Compare::default()
-    }
+/// Returns a cheap linearizable read, whose header has the cluster's current revision.
+pub fn revision_request() -> RangeRequest {
+    RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() }
 }
 
 /// Returns the status message, with a hint if access was denied.
@@ -169,7 +157,7 @@ pub struct ClusterAccess {
 
 impl ClusterAccess {
     /// Connects to one of the members, without logging in.
-    async fn connect(&self, endpoint: &str) -> Result<Channel, Error> {
+    async fn connect(&self, endpoint: &str) -> Result<Connection, Error> {
         // As in etcdctl, an address without a scheme uses TLS if a CA or client certificate is set.
         let address = Address::parse(endpoint, self.key_pair.is_some() || self.ca_file.is_some());
         let address = address.map_err(|_| Error::Address { endpoint: secret::address(endpoint) })?;
@@ -180,8 +168,7 @@ impl ClusterAccess {
             }
             false => Dialer::default(),
         };
-        let target = grpc::endpoint(&address).connect_timeout(CONNECT_TIMEOUT);
-        let connected = target.connect_with_connector(dial.connector(address)).await;
+        let connected = Connection::open(dial, address, CONNECT_TIMEOUT).await;
         connected.map_err(|source| Error::Connect { endpoint: secret::address(endpoint), source })
     }
 
@@ -196,34 +183,45 @@ impl ClusterAccess {
 /// A connection to a member, and the user's token. Clones share both.
 #[derive(Clone)]
 pub struct Session {
-    channel: Channel,
+    connection: Arc<Mutex<Connection>>,
     user: Option<User>,
-    token: Arc<Mutex<TokenInterceptor>>,
-}
-
-pub type Transport = InterceptedService<Channel, TokenInterceptor>;
-
-/// Adds the token to each request.
-#[derive(Clone, Default)]
-pub struct TokenInterceptor(Option<AsciiMetadataValue>);
-
-impl Interceptor for TokenInterceptor {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        Ok(request)
-    }
 }
 
 impl Session {
-    pub fn new(channel: Channel, user: Option<User>) -> Self {
-        Self { channel, user, token: Arc::default() }
+    pub fn new(connection: Connection, user: Option<User>) -> Self {
+        let connection = Connection { max_response_bytes: RESPONSE_BYTES_MAX, ..connection };
+        Self { connection: Arc::new(Mutex::new(connection)), user }
     }
 
-    /// Returns the transport for a gRPC client, with the current token.
-    pub fn transport(&self) -> Transport {
-        InterceptedService::new(self.channel.clone(), self.token.lock().clone())
+    /// Returns the connection with the current token.
+    pub fn connection(&self) -> Connection {
+        self.connection.lock().clone()
+    }
+
+    pub async fn call<C: Call>(&self, request: C) -> Result<C::Response, Status> {
+        self.connection().call(request).await
+    }
+
+    /// Watches all keys. The caller must keep the sender, because dropping it ends the request stream.
+    pub async fn watch_all(
+        &self,
+        start_revision: i64,
+    ) -> Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>), Status> {
+        let create = WatchCreateRequest {
+            key: Bytes::from_static(b"\0"),
+            range_end: Bytes::from_static(b"\0"),
+            start_revision,
+            progress_notify: true,
+            fragment: true,
+            ..WatchCreateRequest::default()
+        };
+        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let (sender, receiver) = mpsc::channel(4);
+        let requests = tokio_stream::once(create).chain(ReceiverStream::new(receiver));
+        // Without `require_leader`, a partitioned member would look like an idle cluster.
+        let connection = Connection { require_leader: true, ..self.connection() };
+        let mut client = WatchClient::new(connection.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        Ok((sender, client.watch(requests).await?.into_inner()))
     }
 
     /// Fetches a new auth token; tokens expire after five minutes by default. Does nothing without a user.
@@ -233,18 +231,17 @@ impl Session {
             Password::Literal(password) => Ok(password.clone()),
             Password::File(path) => read_password(path),
         };
+        let connection = self.connection();
         // An unreadable file matters only if authentication is enabled, which the response shows.
-        let request =
-            AuthenticateRequest { name: name.clone(), password: password.as_deref().unwrap_or_default().to_owned() };
-        let mut client = AuthClient::new(self.channel.clone());
-        let response = tokio::time::timeout(LOGIN_TIMEOUT, client.authenticate(request)).await;
+        let login = connection.authenticate(name, password.as_deref().unwrap_or_default());
+        let response = tokio::time::timeout(LOGIN_TIMEOUT, login).await;
         let timed_out = || {
             Status::deadline_exceeded("timed out; password authentication needs a quorum, a client certificate doesn't")
         };
-        *self.token.lock() = match response.unwrap_or_else(|_| Err(timed_out())) {
-            Ok(response) => TokenInterceptor(response.into_inner().token.parse().ok()),
+        self.connection.lock().token = match response.unwrap_or_else(|_| Err(timed_out())) {
+            Ok(token) => token,
             // Continue without a token, so that the same command works before and after `etcdctl auth enable`.
-            Err(status) if EtcdError::of(status.message()) == Some(EtcdError::AuthNotEnabled) => TokenInterceptor(None),
+            Err(status) if EtcdError::of(status.message()) == Some(EtcdError::AuthNotEnabled) => None,
             Err(status) => {
                 password?;
                 return Err(Error::Login { user: name.clone(), status: Box::new(status) });

@@ -3,21 +3,15 @@
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{AuthenticateRequest, MemberListRequest};
+use quorate_rpc::{Call, Connection, Token, Transport, parse_token};
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::Request;
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic_prost::ProstCodec;
 
-use crate::call::metadata;
-use crate::call::retry::RetryState;
 use crate::connection::backoff::ConnectBackoff;
 use crate::globals::Globals;
 use crate::output::Json;
-use crate::{Call, CallMetadata, Credentials, Endpoint, Error, log};
+use crate::retry::RetryState;
+use crate::{Credentials, Endpoint, Error, log};
 
 /// Delay before a retry, as in etcd's client.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
@@ -31,9 +25,6 @@ const NO_USER: &str = "etcdserver: user name is empty";
 const BAD_TOKEN: &str = "etcdserver: invalid auth token";
 const AUTH_OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 
-/// A channel that adds [`CallMetadata`] to each call.
-pub type AuthorizedChannel = InterceptedService<Channel, CallMetadata>;
-
 /// A client of one cluster. It connects lazily and sticks to an endpoint until it fails. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
@@ -42,7 +33,7 @@ pub struct Client {
     current: usize,
     channel: Option<Channel>,
     login: Option<Login>,
-    token: Option<AsciiMetadataValue>,
+    token: Option<Token>,
     /// Whether the auth token is fresh, so that the next stream can use it without authenticating again.
     token_is_new: bool,
     command_timeout: Duration,
@@ -104,7 +95,7 @@ impl Client {
         };
         match Credentials::from_flags(globals) {
             None => {}
-            Some(Credentials::Token(token)) => client.token = Some(metadata::token(&token)?),
+            Some(Credentials::Token(token)) => client.token = Some(parse_token(&token).ok_or(Error::BadToken)?),
             Some(Credentials::Password { name, password }) => {
                 client.login = Some(Login { name, password, is_pending: true, require_leader: login_requires_leader });
             }
@@ -139,14 +130,12 @@ impl Client {
 
     /// Fetches an auth token, if a user is configured.
     pub async fn log_in_until(&mut self, deadline: Instant) -> Result<(), Error> {
-        let Some(Login { name, password, is_pending, require_leader }) = &mut self.login else { return Ok(()) };
-        *is_pending = true;
-        let require_leader = *require_leader;
-        let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
-        // `Authenticate` must not carry a stale token.
+        let Some(login) = &mut self.login else { return Ok(()) };
+        login.is_pending = true;
+        let login = login.clone();
         self.token = None;
-        match self.attempt_until(&request, require_leader, deadline).await {
-            Ok(response) => self.token = Some(metadata::token(&response.token)?),
+        match self.authenticate_until(&login, deadline).await {
+            Ok(token) => self.token = Some(token.ok_or(Error::BadToken)?),
             Err(error) => {
                 self.warn_of_failure(AuthenticateRequest::PATH, 0, &error);
                 if error.message() != Some(AUTH_NOT_ENABLED) {
@@ -155,11 +144,15 @@ impl Client {
                 // Authentication is disabled, so no token is needed.
             }
         }
-        if let Some(login) = &mut self.login {
-            login.is_pending = false;
-        }
+        self.login = Some(Login { is_pending: false, ..login });
         self.token_is_new = true;
         Ok(())
+    }
+
+    async fn authenticate_until(&mut self, login: &Login, deadline: Instant) -> Result<Option<Token>, Error> {
+        let connection = self.connection_until(login.require_leader, deadline).await?;
+        let response = timeout_at(deadline, connection.authenticate(&login.name, &login.password)).await;
+        Ok(response.map_err(|_| Error::Deadline(None))??)
     }
 
     /// Returns the endpoints as the user wrote them.
@@ -211,10 +204,9 @@ impl Client {
         require_leader: bool,
         deadline: Instant,
     ) -> Result<C::Response, Error> {
-        let metadata = CallMetadata { token: self.token.clone(), require_leader };
-        let channel = self.connection_until(metadata, deadline).await?;
-        let call = self.unary(channel, request.clone());
-        timeout_at(deadline, call).await.map_err(|_| Error::Deadline(None)).flatten()
+        let connection = self.connection_until(require_leader, deadline).await?;
+        let response = timeout_at(deadline, connection.call(request.clone())).await;
+        Ok(response.map_err(|_| Error::Deadline(None))??)
     }
 
     /// Returns whether the RPC should be retried with a new auth token, because the token has expired or predates the
@@ -228,36 +220,24 @@ impl Client {
         }
     }
 
-    async fn unary<C: Call>(&self, channel: AuthorizedChannel, request: C) -> Result<C::Response, Error> {
-        let mut grpc = Grpc::new(channel).max_decoding_message_size(self.max_recv_bytes);
-        grpc.ready().await.map_err(Error::transport)?;
-        let path = PathAndQuery::from_static(C::PATH);
-        let response = grpc.unary(Request::new(request), path, ProstCodec::default()).await?;
-        Ok(response.into_inner())
-    }
-
     /// Returns a connection for a stream. The stream must accept messages up to [`Client::max_recv_bytes`].
-    pub async fn channel_until(&mut self, deadline: Instant) -> Result<AuthorizedChannel, Error> {
+    pub async fn channel_until(&mut self, deadline: Instant) -> Result<Transport, Error> {
         self.stream_channel_until(false, deadline).await
     }
 
     /// Like [`Client::channel_until`], but the server closes the stream when it loses its leader.
-    pub async fn leader_channel_until(&mut self, deadline: Instant) -> Result<AuthorizedChannel, Error> {
+    pub async fn leader_channel_until(&mut self, deadline: Instant) -> Result<Transport, Error> {
         self.stream_channel_until(true, deadline).await
     }
 
     /// Returns a connection for a streaming RPC, with a fresh auth token. Logging in beforehand avoids having to
     /// recognize an expired token, which servers report differently for each kind of stream.
-    async fn stream_channel_until(
-        &mut self,
-        require_leader: bool,
-        deadline: Instant,
-    ) -> Result<AuthorizedChannel, Error> {
+    async fn stream_channel_until(&mut self, require_leader: bool, deadline: Instant) -> Result<Transport, Error> {
         if !std::mem::take(&mut self.token_is_new) {
             self.log_in_until(deadline).await?;
             self.token_is_new = false;
         }
-        self.connection_until(CallMetadata { token: self.token.clone(), require_leader }, deadline).await
+        Ok(self.connection_until(require_leader, deadline).await?.transport())
     }
 
     pub fn max_recv_bytes(&self) -> usize {
@@ -275,15 +255,17 @@ impl Client {
         self.current = (self.current + 1) % self.endpoints.len();
     }
 
-    /// Returns the current connection, or connects to the first endpoint that accepts. If all endpoints refuse, retries
+    async fn connection_until(&mut self, require_leader: bool, deadline: Instant) -> Result<Connection, Error> {
+        let channel = self.connect_until(deadline).await?;
+        let token = self.token.clone();
+        Ok(Connection { channel, token, require_leader, timeout: None, max_response_bytes: self.max_recv_bytes })
+    }
+
+    /// Returns the current channel, or connects to the first endpoint that accepts. If all endpoints refuse, retries
     /// with backoff.
-    async fn connection_until(
-        &mut self,
-        metadata: CallMetadata,
-        deadline: Instant,
-    ) -> Result<AuthorizedChannel, Error> {
+    async fn connect_until(&mut self, deadline: Instant) -> Result<Channel, Error> {
         if let Some(channel) = &self.channel {
-            return Ok(InterceptedService::new(channel.clone(), metadata));
+            return Ok(channel.clone());
         }
         let mut backoff = ConnectBackoff::new();
         let mut last_error = None;
@@ -291,10 +273,7 @@ impl Client {
             for _ in 0..self.endpoints.len() {
                 let endpoint = self.endpoints.get(self.current).ok_or(Error::NoEndpoint)?;
                 match timeout_at(deadline, endpoint.connect()).await {
-                    Ok(Ok(channel)) => {
-                        self.channel = Some(channel.clone());
-                        return Ok(InterceptedService::new(channel, metadata));
-                    }
+                    Ok(Ok(channel)) => return Ok(self.channel.insert(channel).clone()),
                     Ok(Err(refused)) => last_error = Some(refused),
                     Err(_) => return Err(Error::Deadline(last_error)),
                 }

@@ -58,11 +58,6 @@ impl From<Status> for Error {
 }
 
 impl Error {
-    /// Returns the error for a connection that broke before the response.
-    pub(crate) fn transport(error: tonic::transport::Error) -> Self {
-        Self::Status(Status::unavailable(chain(&error)))
-    }
-
     /// Returns whether another endpoint, or a later attempt, may succeed.
     pub(crate) fn is_unavailable(&self) -> bool {
         matches!(self, Self::Status(status) if status.code() == Code::Unavailable)

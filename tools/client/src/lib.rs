@@ -1,6 +1,6 @@
 //! The etcd client shared by `etcdctl` and its console.
 //!
-//! - [`Client`] sends RPCs ([`call`]) over a [`connection`], configured by [`globals`] and [`Credentials`].
+//! - [`Client`] sends RPCs over a [`connection`] and may [`retry`] them. [`globals`] and [`Credentials`] configure it.
 //! - [`watch_stream`] and [`KeepAliveStream`]: watch and lease keepalive streams that reconnect.
 //! - [`output`], [`log`] and [`go`] format output like etcd's tools. [`key_range`]: key ranges.
 //! - [`usage`]: the space that keys use, by prefix. [`scan`]: reads a range in batches.
@@ -8,7 +8,6 @@
 //!
 //! This crate is internal to Quorate's binaries.
 
-mod call;
 mod client;
 mod connection;
 mod credentials;
@@ -20,18 +19,17 @@ mod keepalive;
 pub mod key_range;
 pub mod log;
 pub mod output;
+mod retry;
 pub mod scan;
 mod size;
 pub mod usage;
 pub mod watch_stream;
 
-pub use call::metadata::CallMetadata;
-pub use call::unary::Call;
-pub use client::{AuthorizedChannel, Client};
-pub use connection::dial::Endpoint;
+pub use client::Client;
+pub use connection::dial::{Endpoint, scrape_metrics};
 pub use connection::discover::endpoints as discover_endpoints;
-pub use connection::fetch::fetch;
 pub use credentials::{Credentials, complete_user, prompt_password, trim_password};
 pub use error::Error;
 pub use keepalive::{KeepAliveStream, keep_alive};
+pub use quorate_rpc::Call;
 pub use size::parse_size;

@@ -5,10 +5,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use quorate_rpc::metrics;
+use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::Dialer;
 
 use super::etcd::EndpointStatus;
 use crate::desired::name::METRICS_PORT;
@@ -20,23 +19,18 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// Returns the member's id, and a status with only `member`, `committed` and `is_learner`.
 pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
     let address = SocketAddr::new(target.address, METRICS_PORT.try_into().ok()?);
-    let scrape = async {
-        let client = Client::builder(TokioExecutor::new()).build_http::<Full<Bytes>>();
-        let response = client.get(format!("http://{address}/metrics").parse().ok()?).await.ok()?;
-        Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.ok()
-    };
-    let body = tokio::time::timeout(SCRAPE_TIMEOUT, scrape).await.ok()??.to_bytes();
-    parse(&target.member, &String::from_utf8_lossy(&body))
+    let address = Address::parse(&address.to_string(), false).ok()?;
+    let text =
+        tokio::time::timeout(SCRAPE_TIMEOUT, metrics::scrape(&Dialer::default(), &address, MAX_RESPONSE_BYTES)).await;
+    parse(&target.member, &text.ok()?.ok()?)
 }
 
-fn parse(member: &str, metrics: &str) -> Option<(u64, EndpointStatus)> {
-    let after = |prefix: &str| metrics.lines().find_map(|line| line.strip_prefix(prefix));
-    let gauge = |prefix: &str| after(prefix)?.parse::<f64>().ok();
-    let (id, _) = after("etcd_server_id{server_id=\"")?.split_once('"')?;
+fn parse(member: &str, text: &str) -> Option<(u64, EndpointStatus)> {
+    let id = metrics::label(text, "etcd_server_id", "server_id")?;
     let status = EndpointStatus {
         member: member.to_owned(),
-        committed: gauge("etcd_server_proposals_committed_total ")? as u64,
-        is_learner: gauge("etcd_server_is_learner ")? > 0.0,
+        committed: metrics::value(text, "etcd_server_proposals_committed_total")? as u64,
+        is_learner: metrics::value(text, "etcd_server_is_learner")? > 0.0,
         ..EndpointStatus::default()
     };
     Some((u64::from_str_radix(id, 16).ok()?, status))

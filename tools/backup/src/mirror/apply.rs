@@ -356,6 +356,7 @@ async fn coalesce(target: &Member, revision: &SourceRevision) -> Result<Vec<Vec<
 
 #[cfg(test)]
 mod tests {
+    use quorate_rpc::Connection;
     use tonic::transport::Endpoint;
 
     use super::*;
@@ -364,7 +365,7 @@ mod tests {
     #[tokio::test]
     async fn timed_out_txn_leaves_target_state_unknown() {
         // The channel is lazy and never used, so it never connects.
-        let session = Session::new(Endpoint::from_static("http://127.0.0.1:1").connect_lazy(), None);
+        let session = Session::new(Connection::new(Endpoint::from_static("http://127.0.0.1:1").connect_lazy()), None);
         let member = |side| Member { side, session: session.clone(), endpoint: String::new(), cluster_id: 7 };
         let (_revisions, receiver) = mpsc::channel(1);
         let members = (member(Side::Source), member(Side::Target));

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -35,10 +36,10 @@ impl LeaseRenewer {
         let (requests, receiver) = mpsc::channel(IN_FLIGHT_MAX);
         // The channel is empty, so it has space for the request.
         let _ = requests.try_send(LeaseKeepAliveRequest { id: first });
-        let mut client = target.lease();
+        let mut client = LeaseClient::new(target.session.connection().transport());
         let responses =
             target.with_timeout(RPC_TIMEOUT, client.lease_keep_alive(ReceiverStream::new(receiver))).await?;
-        Ok(Self { target, leases, requests, responses })
+        Ok(Self { target, leases, requests, responses: responses.into_inner() })
     }
 
     /// Renews the given leases once. Returns how many of them still exist.
@@ -67,15 +68,13 @@ impl LeaseRenewer {
         let mut renewed = 0;
         while in_flight > 0 || waiting.peek().is_some() {
             while in_flight < IN_FLIGHT_MAX
-                && let Some(id) =
-                    waiting.next_if(|id| self.requests.try_send(LeaseKeepAliveRequest { id: **id }).is_ok())
+                && let Some(&&id) = waiting.peek()
+                && self.requests.try_send(LeaseKeepAliveRequest { id }).is_ok()
             {
-                let _ = id;
+                waiting.next();
                 in_flight += 1;
             }
-            let response = tokio::time::timeout(RPC_TIMEOUT, self.responses.message()).await;
-            let response =
-                response.map_err(|_| Error::Timeout(Side::Target))?.map_err(|status| self.target.rpc_error(status))?;
+            let response = self.target.with_timeout(RPC_TIMEOUT, self.responses.message()).await?;
             let LeaseKeepAliveResponse { id, ttl, .. } = response.ok_or(Error::StreamClosed(Side::Target))?;
             in_flight = in_flight.saturating_sub(1);
             if ttl > 0 {

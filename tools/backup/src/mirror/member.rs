@@ -8,25 +8,23 @@ use quorate_backoff::Backoff;
 use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest,
-    TxnResponse, kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, ResponseHeader, TxnRequest, TxnResponse,
 };
 use quorate_proto::mvccpb::KeyValue;
-use tonic::{Response, Status};
+use quorate_rpc::Call;
+use tonic::Status;
 
 use super::coalesce::Deletion;
 use super::error::{Error, Side};
-use crate::etcd::{self, ClusterAccess, Session, Transport};
+use crate::etcd::{self, ClusterAccess, Session};
 
 /// RPC timeout. etcd's own request timeout is 7 s.
-pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for `HashKV` and `Compact`.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(120);
 const RATE_LIMIT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Maximum number of concurrent Lease or Auth RPCs.
 pub(super) const CONCURRENT_RPCS_MAX: usize = 32;
-/// Maximum size of one response. A list of leases takes 11 bytes per lease.
-pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// A connection to a member that has served a linearizable read.
 #[derive(Clone)]
@@ -62,34 +60,28 @@ impl Member {
     }
 
     async fn header(&self) -> Result<ResponseHeader, Error> {
-        let request = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
-        Ok(self.range(request).await?.header.unwrap_or_default())
-    }
-
-    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
-        self.call(RPC_TIMEOUT, || async { self.kv().range(request.clone()).await }).await
+        Ok(self.call(etcd::revision_request()).await?.header.unwrap_or_default())
     }
 
     /// Returns the current number of keys in a range.
     pub(super) async fn count(&self, range: &Deletion) -> Result<usize, Error> {
         let (key, range_end) = (range.key.clone(), range.range_end.clone());
         let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
-        Ok(usize::try_from(self.range(request).await?.count).unwrap_or(0))
+        Ok(usize::try_from(self.call(request).await?.count).unwrap_or(0))
     }
 
     pub(super) async fn get(&self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
         let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        Ok(self.range(request).await?.kvs.pop())
+        Ok(self.call(request).await?.kvs.pop())
     }
 
     /// Sends a transaction. Without a response, its outcome is unknown, and it may still be applied later.
     pub(super) async fn txn(self, txn: TxnRequest) -> Result<TxnResponse, Error> {
-        self.call(RPC_TIMEOUT, || async { self.kv().txn(txn.clone()).await }).await
+        self.call(txn).await
     }
 
     pub(super) async fn leases(&self) -> Result<(Vec<i64>, i64), Error> {
-        let response =
-            self.call(RPC_TIMEOUT, || async { self.lease().lease_leases(LeaseLeasesRequest {}).await }).await?;
+        let response = self.call(LeaseLeasesRequest {}).await?;
         let ids = response.leases.into_iter().map(|lease| lease.id).collect();
         Ok((ids, response.header.unwrap_or_default().revision))
     }
@@ -114,7 +106,7 @@ impl Member {
 
     async fn time_to_live(&self, id: i64, keys: bool) -> Result<LeaseTimeToLiveResponse, Error> {
         let request = LeaseTimeToLiveRequest { id, keys };
-        match self.call(RPC_TIMEOUT, || async { self.lease().lease_time_to_live(request).await }).await {
+        match self.call(request).await {
             Err(Error::Rpc { status, .. }) if EtcdError::of(status.message()) == Some(EtcdError::LeaseNotFound) => {
                 Ok(LeaseTimeToLiveResponse { id, ttl: -1, ..LeaseTimeToLiveResponse::default() })
             }
@@ -124,10 +116,7 @@ impl Member {
 
     /// Grants a lease. Succeeds if it already exists.
     pub(super) async fn grant(&self, id: i64, ttl_s: i64) -> Result<(), Error> {
-        let granted = self
-            .call(RPC_TIMEOUT, || async { self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id }).await })
-            .await;
-        ignore_error(EtcdError::LeaseExist, granted)
+        ignore_error(EtcdError::LeaseExist, self.call(LeaseGrantRequest { ttl: ttl_s, id }).await)
     }
 
     pub(super) async fn grant_all(&self, leases: &[(i64, i64)]) -> Result<(), Error> {
@@ -137,42 +126,29 @@ impl Member {
 
     /// Revokes a lease. Succeeds if it doesn't exist.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Error> {
-        let revoked =
-            self.call(RPC_TIMEOUT, || async { self.lease().lease_revoke(LeaseRevokeRequest { id }).await }).await;
-        ignore_error(EtcdError::LeaseNotFound, revoked)
+        ignore_error(EtcdError::LeaseNotFound, self.call(LeaseRevokeRequest { id }).await)
     }
 
     /// Compacts up to `revision`. Succeeds if that revision is already compacted.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = CompactionRequest { revision, physical: false };
-        ignore_error(
-            EtcdError::Compacted,
-            self.call(MAINTENANCE_TIMEOUT, || async { self.kv().compact(request).await }).await,
-        )
+        ignore_error(EtcdError::Compacted, self.call_within(MAINTENANCE_TIMEOUT, request).await)
     }
 
     /// Returns the KV hash up to a revision.
     pub(super) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
-        let client = || MaintenanceClient::new(self.session.transport());
-        self.call(MAINTENANCE_TIMEOUT, || async { client().hash_kv(HashKvRequest { revision }).await }).await
+        self.call_within(MAINTENANCE_TIMEOUT, HashKvRequest { revision }).await
     }
 
-    fn kv(&self) -> KvClient<Transport> {
-        KvClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX)
-    }
-
-    pub(super) fn lease(&self) -> LeaseClient<Transport> {
-        LeaseClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX)
+    pub(super) async fn call<C: Call>(&self, request: C) -> Result<C::Response, Error> {
+        self.call_within(RPC_TIMEOUT, request).await
     }
 
     /// Sends a unary RPC. Retries it for up to `timeout` while it is rate-limited.
-    pub(super) async fn call<T, F>(&self, timeout: Duration, send: impl Fn() -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+    async fn call_within<C: Call>(&self, timeout: Duration, request: C) -> Result<C::Response, Error> {
         let (started, mut backoff) = (Instant::now(), RATE_LIMIT_BACKOFF);
         loop {
-            match self.with_login(|| self.with_timeout(timeout, send())).await {
+            match self.with_login(|| self.with_timeout(timeout, self.session.call(request.clone()))).await {
                 Err(Error::Rpc { status, .. }) if etcd::is_rate_limited(&status) && started.elapsed() < timeout => {}
                 result => return result,
             }
@@ -197,11 +173,10 @@ impl Member {
     pub(super) async fn with_timeout<T>(
         &self,
         timeout: Duration,
-        response: impl Future<Output = Result<Response<T>, Status>>,
+        response: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Error> {
-        let side = self.side;
-        let response = tokio::time::timeout(timeout, response).await.map_err(|_| Error::Timeout(side))?;
-        response.map(Response::into_inner).map_err(|status| self.rpc_error(status))
+        let response = tokio::time::timeout(timeout, response).await.map_err(|_| Error::Timeout(self.side))?;
+        response.map_err(|status| self.rpc_error(status))
     }
 
     pub(super) fn rpc_error(&self, status: Status) -> Error {

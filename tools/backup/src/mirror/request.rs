@@ -14,10 +14,10 @@ use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
+use quorate_rpc::txn::compare;
 
 use super::coalesce::{Deletion, single};
 use super::revision::{Operation, SourceRevision};
-use crate::etcd::compare;
 
 /// Maximum number of puts, and of deletes, per revision whose key version is checked by a txn compare. These compares
 /// prevent a revision from being applied twice. Checking more keys would only add latency.

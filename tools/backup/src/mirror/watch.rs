@@ -4,18 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use quorate_proto::etcdserverpb::{
-    WatchCreateRequest, WatchRequest, watch_client::WatchClient, watch_request::RequestUnion,
-};
 use tokio::sync::{Semaphore, mpsc};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Request;
-use tonic::metadata::MetadataValue;
 
 use super::assembler::RevisionAssembler;
 use super::error::{Error, Side};
-use super::member::{Member, RESPONSE_BYTES_MAX};
+use super::member::Member;
 use super::revision::SourceRevision;
 use super::status::MirrorMonitor;
 
@@ -47,27 +40,8 @@ impl RevisionFeed {
 
     /// Runs until the watch ends or the receiver is dropped.
     pub(super) async fn run(&self, first: i64) -> Result<Infallible, Error> {
-        let create = WatchCreateRequest {
-            key: Bytes::from_static(b"\0"),
-            range_end: Bytes::from_static(b"\0"),
-            start_revision: first,
-            progress_notify: true,
-            fragment: true,
-            ..WatchCreateRequest::default()
-        };
-        let ended = Error::StreamClosed(Side::Source);
-        let (requests, receiver) = mpsc::channel(1);
-        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        if requests.send(create).await.is_err() {
-            return Err(ended);
-        }
-        let mut request = Request::new(ReceiverStream::new(receiver));
-        // With `hasleader`, a member that loses its leader cancels the watch. Otherwise a partitioned member would look
-        // like an idle cluster.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let mut client =
-            WatchClient::new(self.source.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        let mut responses = self.source.with_timeout(RPC_TIMEOUT, client.watch(request)).await?;
+        let watch = self.source.session.watch_all(first);
+        let (_requests, mut responses) = self.source.with_timeout(RPC_TIMEOUT, watch).await?;
         let mut assembler = RevisionAssembler::new(first);
         let mut last_response = Instant::now();
         let mut ticker = tokio::time::interval(CHECK_INTERVAL);
@@ -76,7 +50,8 @@ impl RevisionFeed {
         loop {
             tokio::select! {
                 response = responses.message() => {
-                    let response = response.map_err(|status| self.source.rpc_error(status))?.ok_or(Error::StreamClosed(Side::Source))?;
+                    let response = response.map_err(|status| self.source.rpc_error(status))?;
+                    let response = response.ok_or(Error::StreamClosed(Side::Source))?;
                     let now = response.header.as_ref().map_or(0, |header| header.revision);
                     self.monitor.observe_source(now);
                     for revision in assembler.push(response)? {
@@ -99,8 +74,7 @@ impl RevisionFeed {
 
     async fn enqueue(&self, mut revision: SourceRevision) -> Result<(), Error> {
         let kib = u32::try_from(revision.bytes / 1024 + 1).unwrap_or(u32::MAX).min(QUEUED_KIB_MAX);
-        let ended = |_| Error::StreamClosed(Side::Source);
         revision.permit = self.memory.clone().acquire_many_owned(kib).await.ok();
-        self.sender.send(revision).await.map_err(|error| ended(error.0))
+        self.sender.send(revision).await.map_err(|_| Error::StreamClosed(Side::Source))
     }
 }

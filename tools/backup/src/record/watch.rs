@@ -2,17 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    LeaseTimeToLiveRequest, RangeRequest, ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    WatchResponse, kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient,
-    watch_request::RequestUnion,
+    LeaseTimeToLiveRequest, ResponseHeader, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataValue;
-use tonic::{Request, Streaming};
+use tonic::Streaming;
 
 use super::Error;
 use super::status::RecorderMonitor;
@@ -23,8 +19,6 @@ use crate::etcd::{self, ClusterAccess, Session};
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between reads of the cluster's revision.
 const REVISION_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum size of one response. A fragment has about 2 MiB, unless a single value is larger.
-const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of concurrent lease RPCs.
 const CONCURRENT_RPCS_MAX: usize = 16;
 
@@ -66,23 +60,7 @@ impl Member {
 
     /// Starts a watch. The first events are those of `start_revision`.
     pub(super) async fn watch(self, start_revision: i64) -> Result<Watch, Error> {
-        let create = WatchCreateRequest {
-            key: Bytes::from_static(b"\0"),
-            range_end: Bytes::from_static(b"\0"),
-            start_revision,
-            progress_notify: true,
-            fragment: true,
-            ..WatchCreateRequest::default()
-        };
-        let (requests, receiver) = mpsc::channel(4);
-        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        requests.send(create).await.map_err(|_| Error::StreamClosed)?;
-        let mut request = Request::new(ReceiverStream::new(receiver));
-        // With `hasleader`, a member that loses its leader cancels the watch. Otherwise a partitioned member would look
-        // like an idle cluster.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let mut client = WatchClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        let responses = with_timeout(client.watch(request)).await?.into_inner();
+        let (requests, responses) = with_timeout(self.session.watch_all(start_revision)).await?;
         Ok(Watch { responses, requests, session: self.session, revision: self.revision })
     }
 }
@@ -129,14 +107,11 @@ impl Watch {
     }
 
     async fn query_ttls(&self, ids: &[i64]) -> Result<Vec<Lease>, Error> {
-        let requests = ids.iter().map(|&id| {
-            let mut client = LeaseClient::new(self.session.transport());
-            async move {
-                let request = LeaseTimeToLiveRequest { id, keys: false };
-                let response = with_timeout(client.lease_time_to_live(request)).await?.into_inner();
-                let is_alive = response.ttl >= 0;
-                Ok(Lease { id, ttl_s: if is_alive { response.granted_ttl } else { 0 } })
-            }
+        let session = &self.session;
+        let requests = ids.iter().map(|&id| async move {
+            let response = with_timeout(session.call(LeaseTimeToLiveRequest { id, keys: false })).await?;
+            let is_alive = response.ttl >= 0;
+            Ok(Lease { id, ttl_s: if is_alive { response.granted_ttl } else { 0 } })
         });
         stream::iter(requests).buffered(CONCURRENT_RPCS_MAX).try_collect().await
     }
@@ -144,8 +119,7 @@ impl Watch {
 
 /// The read is linearizable, so a lagging member responds only after it has caught up.
 async fn current_header(session: &Session) -> Result<ResponseHeader, Error> {
-    let request = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
-    Ok(with_timeout(KvClient::new(session.transport()).range(request)).await?.into_inner().header.unwrap_or_default())
+    Ok(with_timeout(session.call(etcd::revision_request())).await?.header.unwrap_or_default())
 }
 
 async fn with_timeout<T>(response: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Error> {

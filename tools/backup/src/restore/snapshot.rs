@@ -36,12 +36,8 @@ pub struct MemberInfo {
 }
 
 pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
-    let mut client = MaintenanceClient::new(member.transport());
-    let response = tokio::time::timeout(RPC_TIMEOUT, client.status(StatusRequest {}))
-        .await
-        .map_err(|_| Error::Incomplete)?
-        .map_err(Error::Rpc)?;
-    let status = response.into_inner();
+    let response = tokio::time::timeout(RPC_TIMEOUT, member.call(StatusRequest {})).await;
+    let status = response.map_err(|_| Error::Incomplete)?.map_err(Error::Rpc)?;
     let header = status.header.unwrap_or_default();
     let database_bytes = status.db_size.max(0).cast_unsigned();
     Ok(MemberInfo { cluster_id: header.cluster_id, member_id: header.member_id, database_bytes })
@@ -50,7 +46,7 @@ pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
 /// Downloads a member's snapshot, verifies and strips the trailing checksum, and writes the database to `path`. The
 /// file is temporary, so it isn't fsynced.
 pub async fn fetch(member: &Session, database_bytes: u64, path: &Path) -> Result<(), Error> {
-    let mut client = MaintenanceClient::new(member.transport());
+    let mut client = MaintenanceClient::new(member.connection().transport());
     let pieces = tokio::time::timeout(start_timeout(database_bytes), client.snapshot(SnapshotRequest {}))
         .await
         .map_err(|_| Error::Incomplete)?;

@@ -9,9 +9,8 @@ use quorate_backoff::Backoff;
 use quorate_format::bbolt::Reader;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::short_error_chain;
-use quorate_proto::etcdserverpb::auth_client::AuthClient;
-use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{AuthStatusRequest, HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
+use quorate_rpc::Connection;
 
 use super::{BackupSpec, Error, LiveCluster, remove_spool_file};
 use crate::contents;
@@ -93,9 +92,8 @@ pub(super) async fn live_cluster(spec: &BackupSpec<'_>) -> Option<LiveCluster> {
 
 /// Returns `None` if no member responds. etcd 3.4 lacks this RPC.
 pub(super) async fn live_auth(spec: &BackupSpec<'_>) -> Option<AuthState> {
-    let mut client = AuthClient::new(candidates(spec).await.ok()?.first()?.session.transport());
-    let status =
-        tokio::time::timeout(RPC_TIMEOUT, client.auth_status(AuthStatusRequest {})).await.ok()?.ok()?.into_inner();
+    let member = candidates(spec).await.ok()?.into_iter().next()?;
+    let status = tokio::time::timeout(RPC_TIMEOUT, member.session.call(AuthStatusRequest {})).await.ok()?.ok()?;
     Some(AuthState { is_enabled: status.enabled, revision: status.auth_revision })
 }
 
@@ -139,11 +137,8 @@ async fn candidates(spec: &BackupSpec<'_>) -> Result<Vec<Candidate>, Error> {
 async fn query_status(members: &ClusterAccess, endpoint: &str) -> Result<Candidate, Error> {
     let session = members.session(endpoint).await?;
     let endpoint = quorate_format::secret::address(endpoint);
-    match MaintenanceClient::new(session.transport()).status(StatusRequest {}).await {
-        Ok(response) => {
-            let status = response.into_inner();
-            Ok(Candidate { endpoint, session, header: status.header.unwrap_or_default(), status })
-        }
+    match session.call(StatusRequest {}).await {
+        Ok(status) => Ok(Candidate { endpoint, session, header: status.header.unwrap_or_default(), status }),
         Err(status) => Err(Error::Rpc { endpoint, status: Box::new(status) }),
     }
 }
@@ -199,12 +194,9 @@ async fn comparable_hash(endpoint: &str, session: &Session, contents: contents::
 
 /// Requests the hash at `revision`, or at the member's newest revision if it is 0.
 async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result<KvHash, Error> {
-    let to_error = |status| Error::Hash { endpoint: endpoint.to_owned(), status: Box::new(status) };
-    let mut request = tonic::Request::new(HashKvRequest { revision });
-    request.set_timeout(HASH_TIMEOUT);
-    match MaintenanceClient::new(session.transport()).hash_kv(request).await {
+    let connection = Connection { timeout: Some(HASH_TIMEOUT), ..session.connection() };
+    match connection.call(HashKvRequest { revision }).await {
         Ok(response) => {
-            let response = response.into_inner();
             // Normalize "never compacted" to -1. etcd reports 0 if the store has only its first revision.
             let compact_revision = if response.compact_revision > 0 { response.compact_revision } else { -1 };
             let newest = response.header.map_or(0, |header| header.revision);
@@ -219,6 +211,6 @@ async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result
         Err(status) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => {
             Err(Error::Compacted { endpoint: endpoint.to_owned(), revision })
         }
-        Err(status) => Err(to_error(status)),
+        Err(status) => Err(Error::Hash { endpoint: endpoint.to_owned(), status: Box::new(status) }),
     }
 }

@@ -7,16 +7,14 @@ use prost::Message;
 use quorate_backoff::Backoff;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::{prefix_end, short_error_chain};
-use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
-use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::lease_client::LeaseClient;
-use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeRequest, RangeResponse, TxnRequest};
+use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeRequest, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
+use quorate_rpc::{Call, Connection};
 use tokio::time::Instant;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 use super::Error;
-use crate::etcd::{self, ClusterAccess, Session, Transport};
+use crate::etcd::{self, ClusterAccess, Session};
 use crate::report::Reason;
 
 /// etcd's own request timeout is 7 s.
@@ -65,7 +63,7 @@ impl Cluster {
         let mut request = RangeRequest { key, range_end, revision: at, limit: 8, ..RangeRequest::default() };
         let mut revision = i64::MAX;
         loop {
-            let page = match self.range(&request).await {
+            let page = match self.call(request.clone()).await {
                 Err(Error::Rpc(status)) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => {
                     return Err(Error::Compacted(at));
                 }
@@ -89,37 +87,26 @@ impl Cluster {
     }
 
     pub(super) async fn get(&mut self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
-        Ok(self.range(&RangeRequest { key: key.clone(), ..RangeRequest::default() }).await?.kvs.pop())
-    }
-
-    async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Error> {
-        self.call(|transport| async move {
-            KvClient::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX).range(request.clone()).await
-        })
-        .await
+        Ok(self.call(RangeRequest { key: key.clone(), ..RangeRequest::default() }).await?.kvs.pop())
     }
 
     /// Returns whether the compares held.
-    pub(super) async fn txn(&mut self, request: &TxnRequest) -> Result<bool, Error> {
-        Ok(self.call(|transport| async move { KvClient::new(transport).txn(request.clone()).await }).await?.succeeded)
+    pub(super) async fn txn(&mut self, request: TxnRequest) -> Result<bool, Error> {
+        Ok(self.call(request).await?.succeeded)
     }
 
     pub(super) async fn has_lease(&mut self, id: i64) -> Result<bool, Error> {
         let request = LeaseTimeToLiveRequest { id, keys: false };
-        match self.call(|transport| async move { LeaseClient::new(transport).lease_time_to_live(request).await }).await
-        {
+        match self.call(request).await {
             Err(Error::Rpc(status)) if EtcdError::of(status.message()) == Some(EtcdError::LeaseNotFound) => Ok(false),
             response => Ok(response?.ttl >= 0),
         }
     }
 
-    async fn call<T, F>(&mut self, send: impl Fn(Transport) -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+    async fn call<C: Call>(&mut self, request: C) -> Result<C::Response, Error> {
         let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
         loop {
-            let result = with_timeout(send(self.session.transport())).await;
+            let result = call_once(&self.session, request.clone()).await;
             match &result {
                 _ if Instant::now() > deadline => return result,
                 Err(Error::Rpc(status)) if etcd::is_rate_limited(status) => {}
@@ -151,15 +138,14 @@ impl Cluster {
 /// Connects to the first endpoint, and also returns its cluster ID.
 async fn open(access: &ClusterAccess) -> Result<(Session, u64), Error> {
     let session = access.session(access.endpoints.first().ok_or(Error::NoEndpoint)?).await?;
-    let members =
-        with_timeout(ClusterClient::new(session.transport()).member_list(MemberListRequest::default())).await?;
+    let members = call_once(&session, MemberListRequest::default()).await?;
     Ok((session, members.header.unwrap_or_default().cluster_id))
 }
 
-async fn with_timeout<T>(response: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Error> {
-    match tokio::time::timeout(RPC_TIMEOUT, response).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(Error::Rpc(Box::new(status))),
+async fn call_once<C: Call>(session: &Session, request: C) -> Result<C::Response, Error> {
+    let connection = Connection { max_response_bytes: RESPONSE_BYTES_MAX, ..session.connection() };
+    match tokio::time::timeout(RPC_TIMEOUT, connection.call(request)).await {
+        Ok(response) => response.map_err(|status| Error::Rpc(Box::new(status))),
         Err(_) => Err(Error::Rpc(Box::new(Status::deadline_exceeded("the member doesn't respond")))),
     }
 }

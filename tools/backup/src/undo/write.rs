@@ -5,6 +5,7 @@ use quorate_format::go_quote::quote;
 use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use quorate_rpc::txn::compare;
 
 use super::{Cluster, Counts, Difference, Error, Plan, Spool};
 use crate::etcd::{self, OPERATIONS_MAX};
@@ -65,14 +66,14 @@ async fn write(cluster: &mut Cluster, spool: &Spool, batch: &[Difference]) -> Re
     let mut txn = TxnRequest::default();
     for write in batch {
         let key = write.key.clone();
-        txn.compare.push(etcd::compare(&key, CompareResult::Equal, TargetUnion::ModRevision(write.mod_revision)));
+        txn.compare.push(compare(&key, CompareResult::Equal, TargetUnion::ModRevision(write.mod_revision)));
         let request = match good_value(write)? {
             Some(value) => Request::RequestPut(PutRequest { key, value, lease: write.lease, ..PutRequest::default() }),
             None => Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),
         };
         txn.success.push(RequestOp { request: Some(request) });
     }
-    match (cluster.txn(&txn).await, batch) {
+    match (cluster.txn(txn).await, batch) {
         // The compare also fails if an earlier attempt was applied, and its response was lost.
         (Ok(false), [only]) => {
             let live = cluster.get(&only.key).await?.map(|pair| (pair.value, pair.lease));

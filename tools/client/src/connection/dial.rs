@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hyper::Response;
-use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use quorate_format::secret;
+use quorate_rpc::metrics;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
@@ -19,6 +18,9 @@ use super::preface::PrefaceStream;
 use crate::Error;
 use crate::error::chain;
 use crate::globals::Globals;
+
+/// Far above what servers send.
+const METRICS_BYTES_MAX: usize = 16 << 20;
 
 /// A member's client address, with the TLS and keepalive settings for dialing it.
 #[derive(Clone)]
@@ -59,12 +61,6 @@ impl Endpoint {
         &self.name
     }
 
-    /// Sends a plain HTTP GET request.
-    pub(crate) async fn get(&self, path: &'static str) -> Result<Response<Incoming>, String> {
-        let address = self.address.as_ref().map_err(Clone::clone)?;
-        self.dial.get(address, path).await.map_err(|error| chain(&error))
-    }
-
     /// Connects and waits for the server's HTTP/2 preface. Otherwise a rejected connection would surface only in the
     /// first RPC.
     pub(crate) async fn connect(&self) -> Result<Channel, String> {
@@ -87,6 +83,13 @@ impl Endpoint {
             Ok(None) | Err(_) => Err("the server accepts connections but doesn't respond".to_owned()),
         }
     }
+}
+
+/// Returns a member's metrics, using the same TLS settings as RPCs.
+pub async fn scrape_metrics(globals: &Globals, endpoint: &str) -> Result<String, String> {
+    let Endpoint { dial, address, .. } = Endpoint::parse(endpoint, globals).map_err(|error| error.to_string())?;
+    let response = timeout(globals.command_timeout, metrics::scrape(&dial, &address?, METRICS_BYTES_MAX)).await;
+    response.map_err(|_| Error::Deadline(None).to_string())?
 }
 
 /// Returns the TLS settings for endpoints without a scheme. Returns `None` if they use plain text.

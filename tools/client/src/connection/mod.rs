@@ -1,8 +1,6 @@
-//! Endpoint discovery ([`discover`]), gRPC connections ([`dial`], [`preface`], [`backoff`]) and plain HTTP
-//! ([`mod@fetch`]).
+//! Endpoint discovery ([`discover`]) and connections ([`dial`], [`preface`], [`backoff`]).
 
 pub(crate) mod backoff;
 pub(crate) mod dial;
 pub(crate) mod discover;
-pub(crate) mod fetch;
 mod preface;

@@ -47,6 +47,14 @@ fn id_field(id: i64, style: Style, out: &mut OutputLines) {
     }
 }
 
+fn ttl_fields(header: Option<&ResponseHeader>, id: i64, ttl: i64, style: Style) -> OutputLines {
+    let mut out = OutputLines::new();
+    header::fields(header, style.hex, &mut out);
+    id_field(id, style, &mut out);
+    out.field("TTL", ttl);
+    out
+}
+
 impl Printable for LeaseGrantOutput {
     fn simple(&self, _style: Style) -> OutputLines {
         let mut out = OutputLines::new();
@@ -55,11 +63,7 @@ impl Printable for LeaseGrantOutput {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.0.header.as_ref(), style.hex, &mut out);
-        id_field(self.0.id, style, &mut out);
-        out.field("TTL", self.0.ttl);
-        Some(out)
+        Some(ttl_fields(self.0.header.as_ref(), self.0.id, self.0.ttl, style))
     }
 
     fn json(&self, _style: Style) -> Option<Json> {
@@ -101,11 +105,7 @@ impl Printable for KeepAliveOutput {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.0.header.as_ref(), style.hex, &mut out);
-        id_field(self.0.id, style, &mut out);
-        out.field("TTL", self.0.ttl);
-        Some(out)
+        Some(ttl_fields(self.0.header.as_ref(), self.0.id, self.0.ttl, style))
     }
 
     fn json(&self, _style: Style) -> Option<Json> {
@@ -140,10 +140,7 @@ impl Printable for TimeToLive {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.response.header.as_ref(), style.hex, &mut out);
-        id_field(self.response.id, style, &mut out);
-        out.field("TTL", self.response.ttl);
+        let mut out = ttl_fields(self.response.header.as_ref(), self.response.id, self.response.ttl, style);
         out.field("GrantedTTL", self.response.granted_ttl);
         for key in &self.response.keys {
             out.quoted_field("Key", key);

@@ -14,13 +14,11 @@ pub(crate) struct Metrics {
 impl Metrics {
     /// Scrapes a member. All values are `None` if its client URL serves no metrics.
     pub(super) async fn scrape(globals: &Globals, address: &str) -> Self {
-        client::fetch(globals, address, "/metrics").await.map(|text| Self::parse(&text)).unwrap_or_default()
+        client::scrape_metrics(globals, address).await.map(|text| Self::parse(&text)).unwrap_or_default()
     }
 
     fn parse(text: &str) -> Self {
-        let find = |name: &str| {
-            text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse::<f64>().ok())
-        };
+        let find = |name| quorate_rpc::metrics::value(text, name);
         Self {
             memory_bytes: find("process_resident_memory_bytes"),
             quota_bytes: find("etcd_server_quota_backend_bytes"),

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use quorate_client::Error;
 use quorate_client::key_range::KeyRange;
-use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
+use quorate_rpc::txn::compare;
 
 use crate::read::Cluster;
 
@@ -49,13 +50,7 @@ async fn compare_and_swap(
 
 /// Returns a transaction that runs `request` if the mod revision matches, and otherwise reads the key.
 fn conditional(key: Bytes, expected: i64, request: Request) -> TxnRequest {
-    let is_as_expected = Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key: key.clone(),
-        target_union: Some(TargetUnion::ModRevision(expected)),
-        ..Default::default()
-    };
+    let is_as_expected = compare(&key, CompareResult::Equal, TargetUnion::ModRevision(expected));
     let read = Request::RequestRange(RangeRequest { key, ..Default::default() });
     TxnRequest {
         compare: vec![is_as_expected],
@@ -67,11 +62,5 @@ fn conditional(key: Bytes, expected: i64, request: Request) -> TxnRequest {
 /// Returns a comparison that is true if no key of the range was written after `revision`.
 pub(super) fn is_unchanged(range: KeyRange, revision: i64) -> Compare {
     let KeyRange { key, range_end } = range;
-    Compare {
-        result: CompareResult::Less.into(),
-        target: CompareTarget::Mod.into(),
-        key,
-        target_union: Some(TargetUnion::ModRevision(revision + 1)),
-        range_end,
-    }
+    Compare { range_end, ..compare(&key, CompareResult::Less, TargetUnion::ModRevision(revision + 1)) }
 }

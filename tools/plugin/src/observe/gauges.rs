@@ -47,13 +47,8 @@ async fn scrape(access: &KubeClient, pod: &str) -> Option<kube::Result<String>> 
     tokio::time::timeout(SCRAPE_TIMEOUT, access.client.request_text(request)).await.ok()
 }
 
-/// Parses the Prometheus text format. Reads only metrics without labels.
 pub fn parse(text: &str) -> Gauges {
-    let find = |name: &str| {
-        let values =
-            text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse::<f64>().ok());
-        values.filter(|value| *value >= 0.0).map(|value| value as u64).next()
-    };
+    let find = |name| quorate_rpc::metrics::value(text, name).filter(|value| *value >= 0.0).map(|value| value as u64);
     Gauges {
         committed: find("etcd_server_proposals_committed_total"),
         applied: find("etcd_server_proposals_applied_total"),

@@ -7,15 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest, AuthUserListRequest,
 };
 use tonic::Code;
 
-use crate::etcd::Transport;
 use crate::mirror::error::Error;
-use crate::mirror::member::{CONCURRENT_RPCS_MAX, Member, RPC_TIMEOUT};
+use crate::mirror::member::{CONCURRENT_RPCS_MAX, Member};
 
 /// Maximum number of differences that a warning names. It must fit in the status of an EtcdCluster.
 const DIFFERENCES_MAX: usize = 20;
@@ -98,12 +96,11 @@ fn differences<T: PartialEq>(
 async fn read(member: &Member) -> Result<Accounts, Error> {
     let users = stream::iter(user_names(member).await?).map(|name| read_user(member, name));
     let users = users.buffered(CONCURRENT_RPCS_MAX).try_collect().await?;
-    let list = member.call(RPC_TIMEOUT, || async { client(member).role_list(AuthRoleListRequest {}).await }).await?;
+    let list = member.call(AuthRoleListRequest {}).await?;
     let roles = stream::iter(list.roles).map(|name| read_role(member, name));
     let roles = roles.buffered(CONCURRENT_RPCS_MAX).try_collect().await?;
     // Read the auth revision last, so that it covers changes during the other reads.
-    let status = member.call(RPC_TIMEOUT, || async { client(member).auth_status(AuthStatusRequest {}).await });
-    let status = match status.await {
+    let status = match member.call(AuthStatusRequest {}).await {
         Ok(response) => Some(AuthStatus { is_enabled: response.enabled, revision: response.auth_revision }),
         Err(Error::Rpc { status, .. }) if status.code() == Code::Unimplemented => None,
         Err(error) => return Err(error),
@@ -112,12 +109,11 @@ async fn read(member: &Member) -> Result<Accounts, Error> {
 }
 
 async fn user_names(member: &Member) -> Result<Vec<String>, Error> {
-    Ok(member.call(RPC_TIMEOUT, || async { client(member).user_list(AuthUserListRequest {}).await }).await?.users)
+    Ok(member.call(AuthUserListRequest {}).await?.users)
 }
 
 async fn read_user(member: &Member, name: String) -> Result<(String, BTreeSet<String>), Error> {
-    let get = || async { client(member).user_get(AuthUserGetRequest { name: name.clone() }).await };
-    let roles = member.call(RPC_TIMEOUT, get).await?.roles;
+    let roles = member.call(AuthUserGetRequest { name: name.clone() }).await?.roles;
     Ok((name, roles.into_iter().collect()))
 }
 
@@ -126,13 +122,8 @@ async fn read_role(member: &Member, name: String) -> Result<(String, BTreeSet<Pe
     if name == "root" {
         return Ok((name, BTreeSet::new()));
     }
-    let get = || async { client(member).role_get(AuthRoleGetRequest { role: name.clone() }).await };
-    let permissions = member.call(RPC_TIMEOUT, get).await?.perm.into_iter();
+    let permissions = member.call(AuthRoleGetRequest { role: name.clone() }).await?.perm.into_iter();
     Ok((name, permissions.map(|permission| (permission.key, permission.range_end, permission.perm_type)).collect()))
-}
-
-fn client(member: &Member) -> AuthClient<Transport> {
-    AuthClient::new(member.session.transport())
 }
 
 #[cfg(test)]

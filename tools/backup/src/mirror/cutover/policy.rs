@@ -4,12 +4,11 @@
 //! been raised since, and the target's history isn't compacted in step with the source's.
 
 use quorate_proto::policy::change::Change;
-use quorate_proto::policy::policy_client::PolicyClient;
 use quorate_proto::policy::{self, GetRequest, GetResponse, UpdateRequest};
 use tonic::Code;
 
 use crate::mirror::error::Error;
-use crate::mirror::member::{Member, RPC_TIMEOUT};
+use crate::mirror::member::Member;
 
 /// Removes the target's rules. If the source can't have any, they weren't copied from it, and stay.
 pub(in crate::mirror) async fn suspend(source: &Member, target: &Member) -> Result<(), Error> {
@@ -45,8 +44,7 @@ pub(super) async fn copy(source: &Member, target: &Member) -> Result<Option<Stri
 
 /// Returns `None` for etcd and for releases without the Policy service.
 async fn read(member: &Member) -> Result<Option<GetResponse>, Error> {
-    let get = || async { PolicyClient::new(member.session.transport()).get(GetRequest {}).await };
-    match member.call(RPC_TIMEOUT, get).await {
+    match member.call(GetRequest {}).await {
         Err(Error::Rpc { status, .. }) if status.code() == Code::Unimplemented => Ok(None),
         response => response.map(Some),
     }
@@ -54,7 +52,5 @@ async fn read(member: &Member) -> Result<Option<GetResponse>, Error> {
 
 async fn update(member: &Member, changes: Vec<Change>) -> Result<(), Error> {
     let changes = changes.into_iter().map(|change| policy::Change { change: Some(change) }).collect();
-    let request = UpdateRequest { changes };
-    let update = || async { PolicyClient::new(member.session.transport()).update(request.clone()).await };
-    member.call(RPC_TIMEOUT, update).await.map(drop)
+    member.call(UpdateRequest { changes }).await.map(drop)
 }

@@ -100,7 +100,7 @@ impl Datascale {
 /// Returns the resident memory of the first endpoint's process.
 async fn resident_bytes(globals: &Globals, when: &str) -> Result<f64, Failure> {
     let endpoint = globals.endpoint_list().into_iter().next().unwrap_or_default();
-    let bytes = match client::fetch(globals, &endpoint, "/metrics").await {
+    let bytes = match client::scrape_metrics(globals, &endpoint).await {
         Ok(metrics) => parse_resident_bytes(&metrics),
         Err(error) => Err(format!("fetch error: {error}")),
     };

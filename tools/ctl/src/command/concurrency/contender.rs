@@ -6,15 +6,16 @@ use bytes::Bytes;
 use quorate_client::key_range::KeyRange;
 use quorate_client::watch_stream::WatchStream;
 use quorate_client::{Client, Error};
-use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest,
+    DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest,
     WatchCreateRequest,
 };
+use quorate_rpc::txn::compare;
 use tokio::time::Instant;
 
 /// etcd's error message for a waiter whose key or lease is gone.
@@ -75,12 +76,7 @@ impl Contender {
 
     fn enqueue_txn(&self, value: Bytes) -> TxnRequest {
         let key = self.key.clone();
-        let is_new = Compare {
-            target: CompareTarget::Create.into(),
-            key: key.clone(),
-            target_union: Some(TargetUnion::CreateRevision(0)),
-            ..Default::default()
-        };
+        let is_new = compare(&key, CompareResult::Equal, TargetUnion::CreateRevision(0));
         let put = PutRequest { key: key.clone(), value, lease: self.lease, ..Default::default() };
         let get = RangeRequest { key, ..Default::default() };
         TxnRequest {

@@ -7,9 +7,10 @@ use clap::{Parser, Subcommand};
 use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 use quorate_client::output::write_line;
-use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
+use quorate_rpc::txn::compare;
 
 use super::del::Del;
 use super::get::Get;
@@ -151,25 +152,21 @@ pub fn parse_compare(line: &str) -> Result<Compare, Failure> {
         let text = String::from_utf8_lossy(&value);
         go::parse_int(&text, base).map_err(|_| invalid(format!("invalid txn compare request: {line}")))
     };
-    let (target, union) = match target {
-        "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number(10)?)),
-        "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number(10)?)),
-        "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number(10)?)),
-        "val" | "value" => (CompareTarget::Value, TargetUnion::Value(Bytes::from(value))),
-        "lease" => (CompareTarget::Lease, TargetUnion::Lease(number(16)?)),
+    let wanted = match target {
+        "ver" | "version" => TargetUnion::Version(number(10)?),
+        "c" | "create" => TargetUnion::CreateRevision(number(10)?),
+        "m" | "mod" => TargetUnion::ModRevision(number(10)?),
+        "val" | "value" => TargetUnion::Value(Bytes::from(value)),
+        "lease" => TargetUnion::Lease(number(16)?),
         _ => return Err(invalid(format!("malformed comparison: {line} (unknown target {target})"))),
     };
-    Ok(Compare {
-        result: result.into(),
-        target: target.into(),
-        key: Bytes::from(key),
-        range_end: Bytes::new(),
-        target_union: Some(union),
-    })
+    Ok(compare(&Bytes::from(key), result, wanted))
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_proto::etcdserverpb::compare::CompareTarget;
+
     use super::*;
 
     #[test]
