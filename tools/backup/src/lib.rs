@@ -8,7 +8,7 @@
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
 //! - [`restore`]: creates data directories. [`mirror`]: replicates a running cluster to a copy of it.
 //! - [`undo`]: reverts one prefix in a running cluster.
-//! - [`etcd`]: connections to cluster members.
+//! - [`etcd`]: connections to cluster members. [`monitor`]: health, metrics and status over HTTP.
 //!
 //! This crate is internal to Quorate's binaries.
 
@@ -23,6 +23,7 @@ pub mod layout;
 pub mod live_rows;
 pub mod manifest;
 pub mod mirror;
+pub mod monitor;
 pub mod progress;
 pub mod record;
 pub mod report;

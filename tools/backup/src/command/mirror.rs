@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use super::flags;
 use crate::etcd::ClusterAccess;
 use crate::mirror;
+use crate::monitor::ListenError;
 use crate::report::{Failure, Reason};
 
 /// Replicates all writes of an etcd cluster to a copy of it, until the cut-over
@@ -59,13 +60,6 @@ pub struct Mirror {
     /// File with the bearer token that /cut-over requires
     #[arg(long, value_name = "FILE")]
     pub token_file: PathBuf,
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("can't listen on {address}")]
-struct ListenError {
-    address: SocketAddr,
-    source: std::io::Error,
 }
 
 impl Mirror {

@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 use super::flags::BackupArguments;
 use crate::changes::ChunkStore;
 use crate::manifest::Compression;
-use crate::record::{self, Recorder, RecorderMonitor, Settings, serve};
+use crate::monitor::{ListenError, Monitor, router};
+use crate::record::{self, Recorder, RecorderMonitor, Settings};
 use crate::report::{Failure, Reason};
 
 /// Longest interval between writes: one hour, as in the operator's `spec.recorder.intervalMs`.
@@ -32,13 +33,6 @@ pub struct Record {
     pub listen: Option<SocketAddr>,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("can't listen on {address}")]
-struct ListenError {
-    address: SocketAddr,
-    source: std::io::Error,
-}
-
 impl Record {
     /// Records until `stop` is cancelled, then flushes the buffered changes.
     pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
@@ -52,7 +46,7 @@ impl Record {
             let bound = listen::bind(address, false).map_err(|source| ListenError { address, source });
             let listener = bound.map_err(|error| Failure::new(Reason::InvalidArguments, &error))?;
             // axum retries after errors, so this runs until the process exits.
-            tokio::spawn(serve::serve(listener, monitor.clone()));
+            tokio::spawn(axum::serve(listener, router(monitor.clone())).into_future());
         }
         let cluster_id = match target.cluster_id {
             Some(cluster_id) => cluster_id,

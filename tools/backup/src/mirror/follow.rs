@@ -18,6 +18,7 @@ use super::member::Member;
 use super::status::MirrorMonitor;
 use super::watch::RevisionFeed;
 use crate::etcd::ClusterAccess;
+use crate::monitor::Monitor;
 
 /// Exponential backoff between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));

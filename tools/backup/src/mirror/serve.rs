@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::routing::post;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::cutover::{Cutover, CutoverRejection};
 use super::follow::CutoverRequest;
 use super::{MirrorMonitor, Phase, Status};
+use crate::monitor::{self, Monitor};
 
 /// State of the HTTP handlers.
 #[derive(Clone)]
@@ -28,15 +29,8 @@ pub(super) struct HttpState {
 impl HttpState {
     /// Serves until the future is dropped.
     pub(super) async fn serve(self, listener: TcpListener) -> std::io::Result<()> {
-        let router = Router::new()
-            // The process exits when any of its tasks ends, so a response proves that all are running.
-            .route("/livez", get(|| async { "ok" }))
-            .route("/readyz", get(ready))
-            .route("/metrics", get(metrics))
-            .route("/status", get(status))
-            .route("/cut-over", post(cut_over))
-            .with_state(self);
-        axum::serve(listener, router).await
+        let monitoring = monitor::router(self.monitor.clone());
+        axum::serve(listener, monitoring.route("/cut-over", post(cut_over).with_state(self))).await
     }
 
     async fn is_authorized(&self, headers: &HeaderMap) -> std::io::Result<bool> {
@@ -46,26 +40,6 @@ impl HttpState {
         let presented = presented.strip_prefix(b"Bearer ").unwrap_or_default();
         // Compare digests instead of the tokens, to prevent timing attacks.
         Ok(!expected.is_empty() && Sha256::digest(presented) == Sha256::digest(expected))
-    }
-}
-
-async fn ready(State(state): State<HttpState>) -> (StatusCode, String) {
-    if state.monitor.is_ready() {
-        return (StatusCode::OK, "ok".into());
-    }
-    let trouble = state.monitor.status().trouble;
-    (StatusCode::SERVICE_UNAVAILABLE, trouble.unwrap_or_else(|| "connecting".into()))
-}
-
-async fn status(State(state): State<HttpState>) -> Json<Status> {
-    Json(state.monitor.status())
-}
-
-async fn metrics(State(state): State<HttpState>) -> impl IntoResponse {
-    const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    match state.monitor.metrics() {
-        Ok(text) => (StatusCode::OK, [(header::CONTENT_TYPE, OPENMETRICS)], text),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [(header::CONTENT_TYPE, "text/plain")], error.to_string()),
     }
 }
 

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
 use super::cutover::Cutover;
+use crate::monitor::{Monitor, register};
 
 /// A target that lags by more revisions than this goes back from `Following` to `Copying`.
 const LAG_MAX: i64 = 10_000;
@@ -69,51 +69,46 @@ struct Metrics {
 impl Default for MirrorMonitor {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("quorate_backup_mirror");
-        let mut gauge = |name: &str, help: &str| {
-            let gauge = Gauge::default();
-            registry.register(name, help, gauge.clone());
-            gauge
-        };
-        let source_revision = gauge("source_revision", "Latest known revision of the source");
-        let target_revision = gauge("target_revision", "The target's revision");
-        let leases = gauge("leases", "Leases that the mirror keeps alive in the target");
-        let has_error = gauge("trouble", "1 while there is a problem, which /status describes");
-        let is_diverged =
-            gauge("diverged", "1 if the target has diverged from the source, so that the mirror has stopped");
-        let is_cut = gauge("cut", "1 after the cut-over");
-        let mut counter = |name: &str, help: &str| {
-            let counter = Counter::default();
-            registry.register(name, help, counter.clone());
-            counter
-        };
         let metrics = Metrics {
-            source_revision,
-            target_revision,
-            leases,
-            has_error,
-            is_diverged,
-            is_cut,
-            revisions: counter("revisions", "Revisions written to the target"),
-            bytes: counter("bytes", "Bytes of keys and values written to the target"),
-            failures: counter("failures", "Times that the mirror had to connect again after an error"),
+            source_revision: register(&mut registry, "source_revision", "Latest known revision of the source"),
+            target_revision: register(&mut registry, "target_revision", "The target's revision"),
+            leases: register(&mut registry, "leases", "Leases that the mirror keeps alive in the target"),
+            has_error: register(&mut registry, "trouble", "1 while there is a problem, which /status describes"),
+            is_diverged: register(
+                &mut registry,
+                "diverged",
+                "1 if the target has diverged from the source, so that the mirror has stopped",
+            ),
+            is_cut: register(&mut registry, "cut", "1 after the cut-over"),
+            revisions: register(&mut registry, "revisions", "Revisions written to the target"),
+            bytes: register(&mut registry, "bytes", "Bytes of keys and values written to the target"),
+            failures: register(&mut registry, "failures", "Times that the mirror had to connect again after an error"),
             registry,
         };
         Self { status: Arc::default(), metrics: Arc::new(metrics) }
     }
 }
 
-impl MirrorMonitor {
-    pub fn status(&self) -> Status {
+impl Monitor for MirrorMonitor {
+    type Status = Status;
+
+    fn status(&self) -> Status {
         self.status.lock().clone()
     }
 
-    /// Returns the metrics in the OpenMetrics text format.
-    pub fn metrics(&self) -> Result<String, std::fmt::Error> {
-        let mut text = String::new();
-        text::encode(&mut text, &self.metrics.registry)?;
-        Ok(text)
+    fn registry(&self) -> &Registry {
+        &self.metrics.registry
     }
 
+    fn readiness(&self) -> Result<(), String> {
+        if self.is_ready() {
+            return Ok(());
+        }
+        Err(self.status().trouble.unwrap_or_else(|| "connecting".into()))
+    }
+}
+
+impl MirrorMonitor {
     pub(super) fn observe_source(&self, revision: i64) {
         self.update(|status| status.source_revision = status.source_revision.max(revision));
     }
@@ -169,7 +164,7 @@ impl MirrorMonitor {
     }
 
     /// Returns whether the mirror is working, or has finished.
-    pub(super) fn is_ready(&self) -> bool {
+    fn is_ready(&self) -> bool {
         matches!(self.status.lock().phase, Phase::Copying | Phase::Following | Phase::Cut)
     }
 

@@ -3,12 +3,11 @@
 //!
 //! - [`Recorder`] cuts a chunk every few seconds from the events of a [`watch`], and [`upload_queue`] uploads it.
 //! - [`resume`] finds the revision at which to resume after a restart.
-//! - [`serve`] exposes the [`Status`] over HTTP.
+//! - [`crate::monitor`] exposes the [`Status`] over HTTP.
 
 mod error;
 mod recorder;
 mod resume;
-pub mod serve;
 mod status;
 mod upload_queue;
 mod watch;

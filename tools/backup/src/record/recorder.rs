@@ -16,6 +16,7 @@ use super::upload_queue::{BYTES_MAX, PendingChunk, SHUTDOWN_TIMEOUT, UploadQueue
 use super::watch::{Member, Watch};
 use crate::changes::{Chunk, ChunkBuilder, ChunkStore, ChunkStoreError, WatchError, WatchStart};
 use crate::etcd::ClusterAccess;
+use crate::monitor::Monitor;
 
 /// After this long or this many intervals without writes, the recorder stores an empty chunk as a heartbeat.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);

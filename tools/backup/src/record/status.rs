@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
+
+use crate::monitor::{Monitor, register};
 
 /// The recorder's progress, served as JSON at `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -80,49 +81,46 @@ struct Metrics {
 impl Default for RecorderMonitor {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("quorate_backup_recorder");
-        let mut gauge = |name: &str, help: &str| {
-            let gauge = Gauge::default();
-            registry.register(name, help, gauge.clone());
-            gauge
-        };
-        let revision = gauge("revision", "Latest known revision of the cluster");
-        let recorded_revision = gauge("recorded_revision", "The last revision in the store");
-        let recorded_time_seconds =
-            gauge("recorded_time_seconds", "Unix time up to which all changes are in the store");
-        let has_error = gauge("trouble", "1 while there is a problem, which /status describes");
-        let mut counter = |name: &str, help: &str| {
-            let counter = Counter::default();
-            registry.register(name, help, counter.clone());
-            counter
-        };
         let metrics = Metrics {
-            revision,
-            recorded_revision,
-            recorded_time_seconds,
-            has_error,
-            chunks: counter("chunks", "Objects with changes written to the store"),
-            bytes: counter("bytes", "Bytes of changes written to the store"),
-            gaps: counter("gaps", "Times that changes were not recorded"),
-            watch_failures: counter("watch_failures", "Watches that ended with an error"),
-            store_failures: counter("store_failures", "Writes to the store that failed"),
+            revision: register(&mut registry, "revision", "Latest known revision of the cluster"),
+            recorded_revision: register(&mut registry, "recorded_revision", "The last revision in the store"),
+            recorded_time_seconds: register(
+                &mut registry,
+                "recorded_time_seconds",
+                "Unix time up to which all changes are in the store",
+            ),
+            has_error: register(&mut registry, "trouble", "1 while there is a problem, which /status describes"),
+            chunks: register(&mut registry, "chunks", "Objects with changes written to the store"),
+            bytes: register(&mut registry, "bytes", "Bytes of changes written to the store"),
+            gaps: register(&mut registry, "gaps", "Times that changes were not recorded"),
+            watch_failures: register(&mut registry, "watch_failures", "Watches that ended with an error"),
+            store_failures: register(&mut registry, "store_failures", "Writes to the store that failed"),
             registry,
         };
         Self { status: Arc::default(), metrics: Arc::new(metrics) }
     }
 }
 
-impl RecorderMonitor {
-    pub fn status(&self) -> Status {
+impl Monitor for RecorderMonitor {
+    type Status = Status;
+
+    fn status(&self) -> Status {
         self.status.lock().0.clone()
     }
 
-    /// Returns the metrics in the OpenMetrics text format.
-    pub fn metrics(&self) -> Result<String, std::fmt::Error> {
-        let mut text = String::new();
-        text::encode(&mut text, &self.metrics.registry)?;
-        Ok(text)
+    fn registry(&self) -> &Registry {
+        &self.metrics.registry
     }
 
+    fn readiness(&self) -> Result<(), String> {
+        if self.is_ready() {
+            return Ok(());
+        }
+        Err(self.status().trouble.unwrap_or_else(|| "reading the existing change log".into()))
+    }
+}
+
+impl RecorderMonitor {
     pub(super) fn on_received(&self, revision: i64) {
         self.update(|status| status.revision = status.revision.max(revision));
     }
@@ -170,7 +168,7 @@ impl RecorderMonitor {
     }
 
     /// Returns whether changes are being recorded.
-    pub(super) fn is_ready(&self) -> bool {
+    fn is_ready(&self) -> bool {
         let state = self.status.lock();
         let (status, ComponentErrors { cluster, store, .. }) = &*state;
         status.recorded_to.is_some() && cluster.is_none() && store.is_none()
