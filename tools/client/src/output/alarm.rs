@@ -23,8 +23,7 @@ impl Printable for AlarmResponse {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.header.as_ref(), style.hex);
         for alarm in &self.alarms {
             if style.hex {
                 out.field("MemberID", format_args!("{:x}", alarm.member_id));

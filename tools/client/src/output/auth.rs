@@ -38,16 +38,12 @@ pub struct Role {
 }
 
 fn header_fields(header: Option<&ResponseHeader>, style: Style) -> OutputLines {
-    let mut out = OutputLines::new();
-    header::fields(header, style.hex, &mut out);
-    out
+    header::fields(header, style.hex)
 }
 
 impl Printable for AuthChange {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(&self.done);
-        out
+        OutputLines::from_line(&self.done)
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
@@ -67,8 +63,7 @@ impl Printable for AuthChange {
 
 impl Printable for User {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("User: {}", self.name));
+        let mut out = OutputLines::from_line(format_args!("User: {}", self.name));
         let roles: String = self.response.roles.iter().map(|role| format!(" {role}")).collect();
         out.line(format_args!("Roles:{roles}"));
         out
@@ -127,8 +122,7 @@ fn names(names: &[String]) -> OutputLines {
 
 impl Printable for Role {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("Role {}", self.name));
+        let mut out = OutputLines::from_line(format_args!("Role {}", self.name));
         let everything =
             Permission { perm_type: Type::Readwrite.into(), range_end: OPEN_END.into(), ..Default::default() };
         let permissions = match self.response.perm.as_slice() {
@@ -190,8 +184,7 @@ fn keys_line(permission: &Permission) -> Vec<u8> {
 
 impl Printable for AuthStatusResponse {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("Authentication Status: {}", self.enabled));
+        let mut out = OutputLines::from_line(format_args!("Authentication Status: {}", self.enabled));
         out.line(format_args!("AuthRevision: {}", self.auth_revision));
         out
     }

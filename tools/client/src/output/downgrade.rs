@@ -15,9 +15,10 @@ pub struct DowngradeOutput {
 
 impl Printable for DowngradeOutput {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("Downgrade {} success, cluster version {}", self.action, self.response.version));
-        out
+        OutputLines::from_line(format_args!(
+            "Downgrade {} success, cluster version {}",
+            self.action, self.response.version
+        ))
     }
 
     fn json(&self, _style: Style) -> Option<Json> {

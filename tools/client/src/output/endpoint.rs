@@ -74,7 +74,7 @@ impl Printable for EndpointStatuses {
         let mut out = OutputLines::new();
         for (endpoint, status) in &self.0 {
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
-            header::fields(status.header.as_ref(), style.hex, &mut out);
+            out.append(header::fields(status.header.as_ref(), style.hex));
             out.quoted_field("Version", status.version.as_bytes());
             out.quoted_field("StorageVersion", status.storage_version.as_bytes());
             out.field("DBSize", status.db_size);
@@ -192,7 +192,7 @@ impl Printable for EndpointHashes {
     fn fields(&self, style: Style) -> Option<OutputLines> {
         let mut out = OutputLines::new();
         for (endpoint, hash) in &self.0 {
-            header::fields(hash.header.as_ref(), style.hex, &mut out);
+            out.append(header::fields(hash.header.as_ref(), style.hex));
             out.quoted_field("Endpoint", endpoint.as_bytes());
             out.field("Hash", hash.hash);
             out.field("HashRevision", hash.hash_revision);
@@ -236,9 +236,7 @@ pub struct MoveLeaderOutput {
 
 impl Printable for MoveLeaderOutput {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("Leadership transferred from {:x} to {:x}", self.from, self.to));
-        out
+        OutputLines::from_line(format_args!("Leadership transferred from {:x} to {:x}", self.from, self.to))
     }
 
     fn json(&self, _style: Style) -> Option<Json> {

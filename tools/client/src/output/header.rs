@@ -4,8 +4,9 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::{Object, OutputLines};
 
-/// Adds the header as fields. Omits a revision of 0, which the server sends in membership responses.
-pub(super) fn fields(header: Option<&ResponseHeader>, hex: bool, out: &mut OutputLines) {
+/// Returns the header as fields. Omits a revision of 0, which the server sends in membership responses.
+pub(super) fn fields(header: Option<&ResponseHeader>, hex: bool) -> OutputLines {
+    let mut out = OutputLines::new();
     let header = header.copied().unwrap_or_default();
     if hex {
         out.field("ClusterID", format_args!("{:x}", header.cluster_id));
@@ -18,6 +19,7 @@ pub(super) fn fields(header: Option<&ResponseHeader>, hex: bool, out: &mut Outpu
         out.field("Revision", header.revision);
     }
     out.field("RaftTerm", header.raft_term);
+    out
 }
 
 /// Returns the header's fields as an object.

@@ -45,8 +45,7 @@ pub(super) fn pair_object(pair: &KeyValue) -> Object {
 
 impl Printable for PutResponse {
     fn simple(&self, style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line("OK");
+        let mut out = OutputLines::from_line("OK");
         if let Some(pair) = &self.prev_kv {
             pair_lines(pair, style, &mut out);
         }
@@ -54,8 +53,7 @@ impl Printable for PutResponse {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.header.as_ref(), style.hex);
         if let Some(pair) = &self.prev_kv {
             pair_fields("Prev", pair, style, &mut out);
         }
@@ -82,8 +80,7 @@ impl Printable for RangeResponse {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.header.as_ref(), style.hex);
         for pair in &self.kvs {
             pair_fields("", pair, style, &mut out);
         }
@@ -107,8 +104,7 @@ impl Printable for RangeResponse {
 
 impl Printable for DeleteRangeResponse {
     fn simple(&self, style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(self.deleted);
+        let mut out = OutputLines::from_line(self.deleted);
         for pair in &self.prev_kvs {
             pair_lines(pair, style, &mut out);
         }
@@ -116,8 +112,7 @@ impl Printable for DeleteRangeResponse {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.header.as_ref(), style.hex);
         out.field("Deleted", self.deleted);
         for pair in &self.prev_kvs {
             pair_fields("Prev", pair, style, &mut out);

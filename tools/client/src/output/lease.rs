@@ -48,8 +48,7 @@ fn id_field(id: i64, style: Style, out: &mut OutputLines) {
 }
 
 fn ttl_fields(header: Option<&ResponseHeader>, id: i64, ttl: i64, style: Style) -> OutputLines {
-    let mut out = OutputLines::new();
-    header::fields(header, style.hex, &mut out);
+    let mut out = header::fields(header, style.hex);
     id_field(id, style, &mut out);
     out.field("TTL", ttl);
     out
@@ -57,9 +56,7 @@ fn ttl_fields(header: Option<&ResponseHeader>, id: i64, ttl: i64, style: Style) 
 
 impl Printable for LeaseGrantOutput {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("lease {:016x} granted with TTL({}s)", self.0.id, self.0.ttl));
-        out
+        OutputLines::from_line(format_args!("lease {:016x} granted with TTL({}s)", self.0.id, self.0.ttl))
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
@@ -81,15 +78,11 @@ impl Printable for LeaseGrantOutput {
 
 impl Printable for LeaseRevokeOutput {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("lease {:016x} revoked", self.id));
-        out
+        OutputLines::from_line(format_args!("lease {:016x} revoked", self.id))
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.response.header.as_ref(), style.hex, &mut out);
-        Some(out)
+        Some(header::fields(self.response.header.as_ref(), style.hex))
     }
 
     fn json(&self, _style: Style) -> Option<Json> {
@@ -99,9 +92,7 @@ impl Printable for LeaseRevokeOutput {
 
 impl Printable for KeepAliveOutput {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("lease {:016x} keepalived with TTL({})", self.0.id, self.0.ttl));
-        out
+        OutputLines::from_line(format_args!("lease {:016x} keepalived with TTL({})", self.0.id, self.0.ttl))
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
@@ -164,8 +155,7 @@ impl Printable for TimeToLive {
 
 impl Printable for LeaseList {
     fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(format_args!("found {} leases", self.0.leases.len()));
+        let mut out = OutputLines::from_line(format_args!("found {} leases", self.0.leases.len()));
         for lease in &self.0.leases {
             out.line(format_args!("{:016x}", lease.id));
         }
@@ -173,8 +163,7 @@ impl Printable for LeaseList {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.0.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.0.header.as_ref(), style.hex);
         for lease in &self.0.leases {
             id_field(lease.id, style, &mut out);
         }

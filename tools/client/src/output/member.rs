@@ -33,8 +33,7 @@ impl Printable for MemberListResponse {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.header.as_ref(), style.hex);
         for member in &self.members {
             if style.hex {
                 out.field("ID", format_args!("{:x}", member.id));
@@ -115,9 +114,7 @@ impl Printable for MemberChangeOutput {
             MemberChange::Promoted => "promoted in",
         };
         let cluster_id = self.header.map(|header| header.cluster_id).unwrap_or_default();
-        let mut out = OutputLines::new();
-        out.line(format_args!("Member {:16x} {change} cluster {cluster_id:16x}", self.id));
-        out
+        OutputLines::from_line(format_args!("Member {:16x} {change} cluster {cluster_id:16x}", self.id))
     }
 
     fn json(&self, style: Style) -> Option<Json> {

@@ -7,8 +7,7 @@ use super::{Json, Object, OutputLines, Printable, Style, header};
 
 impl Printable for TxnResponse {
     fn simple(&self, style: Style) -> OutputLines {
-        let mut out = OutputLines::new();
-        out.line(if self.succeeded { "SUCCESS" } else { "FAILURE" });
+        let mut out = OutputLines::from_line(if self.succeeded { "SUCCESS" } else { "FAILURE" });
         for operation in &self.responses {
             out.line("");
             match &operation.response {
@@ -23,8 +22,7 @@ impl Printable for TxnResponse {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.header.as_ref(), style.hex);
         out.field("Succeeded", self.succeeded);
         for operation in &self.responses {
             let fields = match &operation.response {

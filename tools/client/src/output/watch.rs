@@ -34,8 +34,7 @@ impl Printable for WatchOutput {
     }
 
     fn fields(&self, style: Style) -> Option<OutputLines> {
-        let mut out = OutputLines::new();
-        header::fields(self.0.header.as_ref(), style.hex, &mut out);
+        let mut out = header::fields(self.0.header.as_ref(), style.hex);
         for event in &self.0.events {
             out.field("Type", event_type_name(event));
             if let Some(pair) = &event.prev_kv {

@@ -13,6 +13,10 @@ impl OutputLines {
         Self::default()
     }
 
+    pub fn from_line(line: impl Display) -> Self {
+        Self(format!("{line}\n").into_bytes())
+    }
+
     pub fn line(&mut self, line: impl Display) {
         self.bytes_line(line.to_string().as_bytes());
     }
