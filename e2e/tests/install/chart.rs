@@ -14,6 +14,7 @@ async fn packaged_charts_render_and_reference_released_images() {
         let chart = release_artifact(&format!("{name}-{}", env!("CARGO_PKG_VERSION")), ".tgz").unwrap();
         let helm = helm.clone().argument("release").argument(chart.to_string_lossy());
         let manifest = helm.run(values).await.unwrap().success().unwrap();
+        assert_eq!(manifest.contains("kind: CustomResourceDefinition"), name == "quorate-operator");
         let images: Vec<&str> = manifest.lines().filter_map(|line| line.trim().strip_prefix("image: ")).collect();
         assert!(!images.is_empty(), "{manifest}");
         for image in images {
