@@ -4531,6 +4531,39 @@ spec:
                   rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0 && quantity(self.size).compareTo(quantity('64Ti')) <= 0
                 - message: storage.maxSize must be from storage.size to 64Ti
                   rule: '!has(self.maxSize) || (quantity(self.maxSize).compareTo(quantity(self.size)) >= 0 && quantity(self.maxSize).compareTo(quantity(''64Ti'')) <= 0)'
+              takeover:
+                description: |-
+                  Lets `image` change from etcd's to Quorate's, and back until the takeover is finalized. If it is set, the
+                  `quorate.io/takeover-*` annotations are ignored. Changes restart no member.
+                nullable: true
+                properties:
+                  finalize:
+                    default: false
+                    description: |-
+                      Switches to Quorate's peer protocol as soon as all members serve with Quorate's image. This is irreversible:
+                      afterwards, the members can't return to etcd, and the field can't be unset.
+                    type: boolean
+                  from:
+                    description: Repository of etcd's image, without tag or digest. Every other repository counts as Quorate's.
+                    maxLength: 255
+                    minLength: 1
+                    pattern: ^([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?(:[0-9]{1,5})?/)?[a-z0-9]+([._-]+[a-z0-9]+)*(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$
+                    type: string
+                  revertImage:
+                    description: |-
+                      The Quorate image that converts data back for etcd. Defaults to the operator's default image. Set it if the
+                      members run a newer one.
+                    maxLength: 512
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[A-Za-z0-9][-A-Za-z0-9_.:/@]*$
+                    type: string
+                required:
+                - from
+                type: object
+                x-kubernetes-validations:
+                - message: takeover.revertImage must be an image of Quorate, but takeover.from says that it is etcd's
+                  rule: '!has(self.revertImage) || !(self.revertImage == self.from || self.revertImage.startsWith(self.from + '':'') || self.revertImage.startsWith(self.from + ''@''))'
               tls:
                 default:
                   client:
@@ -5188,6 +5221,9 @@ spec:
         - fieldPath: .spec.storage.size
           message: storage.size may grow but not shrink below status.volumeSize, the size that all volumes have
           rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)
+        - fieldPath: .spec.takeover
+          message: 'takeover.finalize can''t be unset: the takeover is finalized, and the members can''t return to etcd'
+          rule: '!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'')'
     served: true
     storage: true
     subresources:

@@ -2,7 +2,8 @@
 //!
 //! To tolerate clock skew, no replica compares its clock with the Lease's timestamps. A candidate takes over after it
 //! has seen the Lease unchanged for the lease duration, and a leader that can't renew stops before that. The crate
-//! `kube-lease-manager` isn't used because it does compare clocks.
+//! `kube-lease-manager` isn't used because it does compare clocks (0.13). It also releases an expired Lease without a
+//! resource version, which can undo a concurrent renewal.
 
 use std::time::Duration;
 

@@ -13,12 +13,12 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::crd::EtcdCluster;
-use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
+use crate::crd::backup::Phase;
 use crate::crd::maintenance::UpdatePhase;
 use crate::crd::rehearsal::RehearsalPhase;
-use crate::crd::schedule::{EtcdBackupSchedule, EtcdBackupScheduleStatus};
-use crate::crd::status::EtcdClusterStatus;
+use crate::crd::v1alpha1::{
+    EtcdBackup, EtcdBackupSchedule, EtcdBackupScheduleStatus, EtcdBackupStatus, EtcdCluster, EtcdClusterStatus,
+};
 use crate::kubernetes::api_client::RequestCounters;
 use crate::observe::follower::RecorderReport;
 

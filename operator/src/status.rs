@@ -5,10 +5,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 
 use crate::crd::condition::{self, Reason};
+use crate::crd::label;
 use crate::crd::maintenance::MaintenanceStatus;
-use crate::crd::status::{EtcdClusterStatus, MemberStatus, Phase, RecoveryStatus, RestoredStatus, Role, Step};
+use crate::crd::status::{MemberStatus, Phase, RecoveryStatus, RestoredStatus, Role, Step};
 use crate::crd::tls::Mode;
-use crate::crd::{EtcdCluster, label};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus};
 use crate::desired::name;
 use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::membership::{self, quorum_rules};
@@ -72,6 +73,7 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
         update: update::status(world, decision),
         recovery: recovery(world, before.recovery.as_ref()),
         auth: world.auth.as_ref().map(|auth| auth.status.clone()).or_else(|| before.auth.clone()),
+        policy: before.policy.clone(),
         step: step(decision, &before, world.now),
         conditions: conditions(world, decision, view, &before),
     }

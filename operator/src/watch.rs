@@ -16,9 +16,8 @@ use tokio::sync::{OnceCell, SetOnce};
 use crate::act;
 use crate::backoff::Backoffs;
 use crate::certificates::rotation;
-use crate::crd::policy::ClusterPolicy;
-use crate::crd::undo::AnyRestore;
-use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
+use crate::crd::label;
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore};
 use crate::desired::defaults;
 use crate::desired::platform::Platform;
 use crate::events::EventPublisher;
@@ -78,12 +77,11 @@ pub async fn run(
     let (backups, backup_events) = watches.cached::<EtcdBackup>(cache::all_objects());
     let scheduled_backup_events = watches.changes::<EtcdBackup>(cache::managed_objects());
     let (schedules, schedule_events) = watches.cached::<EtcdBackupSchedule>(cache::all_objects());
-    let (restores, restore_events) = watches.cached::<AnyRestore>(cache::all_objects());
+    let (restores, restore_events) = watches.cached::<EtcdRestore>(cache::all_objects());
     let restores_of_clusters = watches.changes::<EtcdRestore>(cache::all_objects());
     let job_events = watches.changes::<Job>(cache::managed_objects());
     let (clusters, cluster_events) = watches.clusters();
-    let (policies, policy_events) = watches.policies();
-    let caches = Caches { members, pods, pvcs, services, pdbs, backups, restores, policies, faults };
+    let caches = Caches { members, pods, pvcs, services, pdbs, backups, restores, faults };
     let context = Arc::new(new_context(requests, settings, caches, clusters.clone(), schedules.clone(), metrics));
     let stop = stop.shared();
     let ready = context.await_caches(stop.clone());
@@ -95,10 +93,7 @@ pub async fn run(
         .watches_stream(volume_events, cluster_of)
         .watches_stream(service_events, cluster_of)
         .watches_stream(pdb_events, cluster_of)
-        .watches_stream(restores_of_clusters, |restore: EtcdRestore| {
-            Some(ObjectRef::new(&restore.spec.cluster_name).within(&restore.namespace()?))
-        })
-        .watches_stream(policy_events, cluster_of_policy)
+        .watches_stream(restores_of_clusters, cluster_of_full_restore)
         .reconcile_on(rollout_triggers(context.clone()))
         .graceful_shutdown_on(stop.clone())
         .run(|object, context| no_panic(reconcile::cluster::reconcile(object, context)), error_policy, context.clone())
@@ -222,8 +217,8 @@ fn cluster_of<K: Resource<DynamicType = ()>>(object: K) -> Option<ObjectRef<Etcd
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
 }
 
-fn cluster_of_policy(policy: ClusterPolicy) -> Option<ObjectRef<EtcdCluster>> {
-    Some(ObjectRef::new(&policy.name_any()).within(&policy.namespace()?))
+fn cluster_of_full_restore(restore: EtcdRestore) -> Option<ObjectRef<EtcdCluster>> {
+    restore.is_full().then_some(ObjectRef::new(&restore.spec.cluster_name).within(&restore.namespace()?))
 }
 
 /// Returns a reference to the object named by the label `key`.

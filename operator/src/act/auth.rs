@@ -5,8 +5,8 @@ use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 
 use super::objects;
-use crate::crd::EtcdCluster;
 use crate::crd::auth::Access;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired;
 use crate::etcd_client::{Client, Error};
 use crate::observe::members::auth::Plaintext;

@@ -7,8 +7,9 @@ use quorate_format::etcd_error::EtcdError;
 use serde_json::{Value, json};
 
 use super::objects::{delete, ignore_gone, resize_patch};
+use crate::crd::label;
 use crate::crd::member::{Begins, Leaves};
-use crate::crd::{EtcdMember, label};
+use crate::crd::v1alpha1::EtcdMember;
 use crate::desired::name;
 use crate::etcd_client;
 use crate::observe::ClusterView;

@@ -6,9 +6,10 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::contents::{self, CertKind};
+use crate::crd::label;
 use crate::crd::label::FIELD_MANAGER;
 use crate::crd::tls::{IssuerRef, Mode};
-use crate::crd::{EtcdCluster, label};
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::member::{cluster_labels, owner};
 use crate::kubernetes::is_owned_by;
 

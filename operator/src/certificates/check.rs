@@ -9,8 +9,8 @@ use rustls::pki_types::UnixTime;
 
 use super::contents::CertKind;
 use super::tls_secret::{CaBundle, TlsSecret, common_name};
-use crate::crd::EtcdCluster;
 use crate::crd::auth::ROOT;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::name;
 
 /// Checks that a certificate has the SANs, key usages and CN for its purpose, and chains to `trusted_by`.

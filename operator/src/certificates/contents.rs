@@ -6,8 +6,8 @@ use kube::ResourceExt;
 
 use super::phases::{CurrentContents, SecretState};
 use super::tls_secret::{CaBundle, CertAndKey, TlsSecret, expiry, key_id};
-use crate::crd::EtcdCluster;
 use crate::crd::tls::Mode;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::name;
 use crate::kubernetes::is_owned_by;
 
@@ -162,7 +162,7 @@ pub(crate) mod tests {
     use super::{CertKind, DesiredSecret, Leaf, is_rotation_due, kinds, names, secret, source, unowned_secret};
     use crate::certificates::tls_secret::{CaBundle, CertAndKey, TlsSecret, read};
     use crate::certificates::{issue, rotation};
-    use crate::crd::EtcdCluster;
+    use crate::crd::v1alpha1::EtcdCluster;
     use crate::etcd_client::client_tls;
 
     pub(crate) fn cluster(tls: serde_json::Value) -> EtcdCluster {

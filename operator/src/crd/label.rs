@@ -46,11 +46,11 @@ pub const INTENT: &str = "quorate.io/intent";
 /// Annotation on clusters, schedules, backups and restores: JSON with the state that must survive a backup and restore
 /// of the Kubernetes objects.
 pub const SAVED: &str = "quorate.io/saved-state";
-/// Annotation that users set on a cluster to move it between etcd and Quorate: the repository of etcd's image.
+/// Annotation for `takeover.from`. Like the next two, it applies only to a cluster without `spec.takeover`.
 pub const TAKEOVER_FROM: &str = "quorate.io/takeover-from";
-/// Annotation that users set on a cluster: `true` finalizes the takeover once all members run Quorate.
+/// Annotation for `takeover.finalize`: `true` or `false`.
 pub const TAKEOVER_FINALIZE: &str = "quorate.io/takeover-finalize";
-/// Annotation that users set on a cluster: the image that converts data back for etcd, instead of the default image.
+/// Annotation for `takeover.revertImage`.
 pub const TAKEOVER_REVERT_IMAGE: &str = "quorate.io/takeover-revert-image";
 /// The operator's field manager for server-side apply.
 pub const FIELD_MANAGER: &str = "quorate-operator";

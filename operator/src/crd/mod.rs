@@ -1,14 +1,13 @@
 //! The custom resources of `quorate.io/v1alpha1`.
 //!
-//! - [`EtcdCluster`], with the sections of its [`spec`], its [`status`], and the names of each [`condition`] and
-//!   [`label`].
-//! - [`EtcdBackup`], [`EtcdBackupSchedule`] and [`EtcdRestore`], with their [`store`] and [`rehearsal`].
-//! - [`EtcdMember`]: the operator's own record of one member.
+//! - [`v1alpha1`]: the five resources. Start there.
+//! - The types of their fields: a cluster's [`spec`], [`policy`] and [`status`], the [`store`] and [`rehearsal`] of
+//!   backups, and the [`undo`] of a restore.
+//! - The names of each [`condition`] and [`label`].
 //! - [`schema`]: completes the CRDs' schemas, and generates documents from them.
 //!
-//! Applications build the released structs with literals, so those get no new fields. Newer fields are in a second view
-//! of the same resource: [`policy::ClusterPolicy`] and [`undo::AnyRestore`]. Only [`definitions`] has the complete CRDs.
-//! Change resources with patches, because replacing one through a view drops the fields that the view lacks.
+//! The resource structs outside [`v1alpha1`], such as [`EtcdCluster`], remain for programs that were written for the
+//! releases up to 0.1.2. They lack newer fields, so use them with patches: replacing a resource drops those fields.
 
 #![allow(clippy::duplicated_attributes, reason = "columns of a kind may have one type")]
 
@@ -26,6 +25,7 @@ pub mod policy;
 pub use schema::reference;
 pub use spec::pod;
 pub mod rehearsal;
+mod released;
 pub use spec::repair;
 pub mod restore;
 pub mod schedule;
@@ -34,6 +34,7 @@ pub mod status;
 pub use spec::storage;
 pub mod store;
 pub mod undo;
+pub mod v1alpha1;
 pub use backup::{EtcdBackup, EtcdBackupSpec};
 pub use cluster::{EtcdCluster, EtcdClusterSpec};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -52,11 +53,11 @@ pub const GROUP: &str = "quorate.io";
 /// Returns the CRDs, each with the name of its file in `crds/`.
 pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
     let mut definitions = [
-        ("etcdclusters.yaml", schema::view::merged::<EtcdCluster, policy::ClusterPolicy>()),
-        ("etcdmembers.yaml", EtcdMember::crd()),
-        ("etcdbackups.yaml", EtcdBackup::crd()),
-        ("etcdbackupschedules.yaml", EtcdBackupSchedule::crd()),
-        ("etcdrestores.yaml", schema::view::merged::<EtcdRestore, undo::AnyRestore>()),
+        ("etcdclusters.yaml", v1alpha1::EtcdCluster::crd()),
+        ("etcdmembers.yaml", v1alpha1::EtcdMember::crd()),
+        ("etcdbackups.yaml", v1alpha1::EtcdBackup::crd()),
+        ("etcdbackupschedules.yaml", v1alpha1::EtcdBackupSchedule::crd()),
+        ("etcdrestores.yaml", v1alpha1::EtcdRestore::crd()),
     ];
     let versions = definitions.iter_mut().flat_map(|(_, crd)| &mut crd.spec.versions);
     for schema in versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()) {
@@ -129,6 +130,7 @@ mod tests {
 
     use serde_json::{Value, json};
 
+    use super::v1alpha1::{EtcdCluster, EtcdClusterSpec};
     use super::*;
 
     /// Returns the CEL validation error for this spec. `old` is the spec before an update.

@@ -3,32 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use kube::{CustomResource, KubeSchema};
+use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
+
+pub use super::released::cluster::{ClusterPolicy, ClusterPolicySpec, ClusterPolicyStatus};
 
 /// Pattern of a size, such as `500Mi`.
 const SIZE: &str = r"^[0-9]{1,15}(\.[0-9]{1,6})?([KMGT]i|[kMGT])?$";
-
-/// The fields of a cluster's spec that [`EtcdClusterSpec`](super::EtcdClusterSpec) lacks.
-#[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[kube(
-    group = "quorate.io",
-    version = "v1alpha1",
-    kind = "EtcdCluster",
-    root = "ClusterPolicy",
-    plural = "etcdclusters",
-    namespaced,
-    status = "ClusterPolicyStatus",
-    derive = "PartialEq",
-    doc = "A view of an EtcdCluster that has only its policy."
-)]
-#[non_exhaustive]
-pub struct ClusterPolicySpec {
-    /// Prefix quotas, user limits and leader priorities. Changes apply without a restart. Rules that were set with
-    /// etcdctl stay, unless they are for a prefix, user or zone listed here.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub policy: Option<Rules>,
-}
 
 /// The declared rules.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -119,15 +100,6 @@ pub struct ZonePriority {
     pub priority: i32,
 }
 
-/// The fields of a cluster's status that [`EtcdClusterStatus`](super::status::EtcdClusterStatus) lacks.
-#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct ClusterPolicyStatus {
-    /// Rules that the operator manages. It removes them when they are removed from `spec.policy`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub policy: Option<ManagedRules>,
-}
-
 /// Rules that the operator manages.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -146,15 +118,4 @@ pub struct ManagedRules {
     /// Managed leader priorities, by member name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub leader_priorities: BTreeMap<String, i32>,
-}
-
-impl ClusterPolicy {
-    /// Returns whether rules are declared, or earlier ones remain to be removed.
-    pub fn is_managed(&self) -> bool {
-        self.spec.policy.is_some() || self.managed().is_some()
-    }
-
-    pub fn managed(&self) -> Option<&ManagedRules> {
-        self.status.as_ref()?.policy.as_ref()
-    }
 }

@@ -1,58 +1,15 @@
 //! The form of `EtcdRestore` that brings one prefix back into a running cluster.
 //!
 //! It has `spec.undo` instead of `spec.origin`, which a full restore requires. So an older CRD rejects it after pruning
-//! `undo`, and it never decodes as an [`EtcdRestore`], not even in an older operator.
+//! `undo`, and it never decodes as a full restore in an older operator.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::{CustomResource, KubeSchema};
+use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::bootstrap::Origin;
-use super::restore::{EtcdRestore, EtcdRestoreSpec, EtcdRestoreStatus, retain};
-use super::storage::Policy;
-
-/// The spec of a full restore or of an undo. [`EtcdRestoreSpec`] describes the fields that it has too.
-#[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[kube(
-    group = "quorate.io",
-    version = "v1alpha1",
-    kind = "EtcdRestore",
-    root = "AnyRestore",
-    plural = "etcdrestores",
-    namespaced,
-    status = "AnyRestoreStatus",
-    derive = "PartialEq",
-    doc = "A view of an EtcdRestore of either form."
-)]
-#[x_kube(
-    validation = Rule::new("has(self.origin) != has(self.undo)").message("give either origin, which replaces all data, or undo, which brings one prefix back"),
-    validation = Rule::new("has(self.undo) ? !has(self.confirm) : !has(self.confirmUndo)").message("confirm belongs to origin, and confirmUndo to undo"),
-    validation = Rule::new("has(self.undo) == has(oldSelf.undo) && (!has(self.undo) || self.undo == oldSelf.undo)").message("an EtcdRestore's undo can't be changed: delete it and create a new one")
-)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct AnyRestoreSpec {
-    pub cluster_name: String,
-
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub origin: Option<Origin>,
-
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub confirm: Option<String>,
-
-    #[serde(default = "retain")]
-    pub old_volumes: Policy,
-
-    /// Brings one prefix back while the cluster serves, instead of replacing all data. Immutable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undo: Option<Undo>,
-
-    /// Set this to the cluster's `status.clusterId` to let `undo` write. Until then, it only shows the differences.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 16))]
-    pub confirm_undo: Option<String>,
-}
+pub use super::released::restore::{AnyRestore, AnyRestoreSpec, AnyRestoreStatus};
 
 /// The prefix to bring back, and its last good state.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -145,18 +102,6 @@ pub enum LiveLeases {
     Overwrite,
 }
 
-/// Progress and result of a full restore or of an undo.
-#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct AnyRestoreStatus {
-    #[serde(flatten)]
-    pub progress: EtcdRestoreStatus,
-
-    /// What `spec.undo` would change or, once it is complete, has changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undo: Option<Differences>,
-}
-
 /// The differences between a prefix and its last good state, as `quorate-backup undo` reports them.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -188,32 +133,19 @@ pub struct Differences {
     pub leased: Option<i64>,
 }
 
-impl AnyRestore {
-    /// Returns the full restore, or `None` for an undo.
-    pub fn to_full(&self) -> Option<EtcdRestore> {
-        let AnyRestoreSpec { cluster_name, origin, confirm, old_volumes, undo: None, .. } = self.spec.clone() else {
-            return None;
-        };
-        Some(EtcdRestore {
-            metadata: self.metadata.clone(),
-            spec: EtcdRestoreSpec { cluster_name, origin: origin?, confirm, old_volumes },
-            status: self.status.as_ref().map(|status| status.progress.clone()),
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::crd::{EtcdRestore, v1alpha1};
 
     #[test]
     fn undo_of_release_cec0e9d6_decodes_and_keeps_leased_keys() {
         let spec = json!({"clusterName": "a", "undo": {"prefix": "app/", "origin": {"backupName": "b"}}});
         let differences = json!(Differences { leased: None, ..Differences::default() });
         let object = json!({"metadata": {"name": "r"}, "spec": spec, "status": {"undo": differences}});
-        let restore: AnyRestore = serde_json::from_value(object).unwrap();
+        let restore: v1alpha1::EtcdRestore = serde_json::from_value(object).unwrap();
         assert_eq!(restore.spec.undo.unwrap().live_leases, LiveLeases::Keep);
     }
 
@@ -226,6 +158,7 @@ mod tests {
             let object = json!({"metadata": {"name": "r"}, "spec": spec, "status": {"phase": "Restoring"}});
             let released = serde_json::from_value::<EtcdRestore>(object.clone()).ok();
             assert_eq!(released.is_some(), is_full);
+            assert_eq!(serde_json::from_value::<v1alpha1::EtcdRestore>(object.clone()).unwrap().is_full(), is_full);
             assert_eq!(serde_json::from_value::<AnyRestore>(object).unwrap().to_full(), released);
         }
     }

@@ -9,9 +9,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
 use super::{member, name};
-use crate::crd::EtcdCluster;
 use crate::crd::auth::PASSWORD;
 use crate::crd::tls::Mode;
+use crate::crd::v1alpha1::EtcdCluster;
 
 /// Key in the login Secret of a password that the operator is about to set.
 pub const NEXT_PASSWORD: &str = "next";

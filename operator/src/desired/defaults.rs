@@ -5,8 +5,8 @@ use serde_json::json;
 use super::backup::origin::BootstrapSource;
 use super::member;
 use super::pod::{self, PodParams};
-use crate::crd::EtcdCluster;
 use crate::crd::tls::Mode;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::digest;
 
 /// Hashes the operator's version, default image and default pod spec.

@@ -5,7 +5,7 @@ use kube::ResourceExt;
 use super::pod::PodParams;
 use super::{name, quantity};
 use crate::crd::tls::Mode;
-use crate::crd::{EtcdCluster, EtcdMember};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 
 /// etcd's default quota in bytes.
 const DEFAULT_QUOTA: f64 = 2_147_483_648.0;

@@ -6,11 +6,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::{Resource, ResourceExt};
 
 use super::name;
-use crate::crd::EtcdCluster;
 use crate::crd::bootstrap::Spanning;
 use crate::crd::label;
-use crate::crd::member::{Begins, EtcdMember, EtcdMemberSpec};
+use crate::crd::member::Begins;
 use crate::crd::tls::Mode;
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember, EtcdMemberSpec};
 use crate::kubernetes::is_owned_by;
 
 /// Returns the member that bootstraps a cluster. Its initial cluster contains only itself.

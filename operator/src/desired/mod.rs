@@ -33,10 +33,11 @@ mod tests {
     use super::backup::{fetch, job, origin};
     use super::platform::Platform;
     use super::{member, monitor, pod, services, volume};
+    use crate::crd::label;
     use crate::crd::member::Begins;
     use crate::crd::services::PodMonitor;
     use crate::crd::tls::Mode;
-    use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
+    use crate::crd::v1alpha1::{EtcdCluster, EtcdMember, EtcdRestore};
 
     const PARAMS: pod::PodParams<'static> = pod::PodParams {
         image: "image:1",
@@ -550,7 +551,7 @@ mod tests {
             "serviceAccountName": "reader", "labels": {"azure.workload.identity/use": "true"}, "annotations": {"note": "x"},
             "nodeSelector": {"zone": "z"}, "tolerations": [toleration("batch")], "priorityClassName": "high"}}}}))
     .unwrap();
-        let source = origin::RestoreSource::from_origin(&restore.spec.origin, &cluster, None).unwrap();
+        let source = origin::RestoreSource::from_origin(restore.spec.origin.as_ref().unwrap(), &cluster, None).unwrap();
         let first = member::first_for_restore(&cluster, "restore-uid");
         let params = pod::PodParams { bootstrap_source: &BootstrapSource::Backup(Box::new(source.clone())), ..PARAMS };
         let member = serde_json::to_value(pod::pod(&cluster, &first, &params)).unwrap();

@@ -6,8 +6,9 @@ use kube::core::GroupVersionKind;
 use serde_json::json;
 
 use super::member::{cluster_labels, owner};
+use crate::crd::label;
 use crate::crd::services::PodMonitor;
-use crate::crd::{EtcdCluster, label};
+use crate::crd::v1alpha1::EtcdCluster;
 
 /// etcd's alerting rules and dashboard select jobs whose name contains this.
 const ETCD_JOB_MARKER: &str = "etcd";

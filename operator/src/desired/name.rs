@@ -1,7 +1,7 @@
 //! Names of a cluster's objects, and addresses of its members.
 
 use crate::crd::tls::Mode;
-use crate::crd::{EtcdCluster, EtcdMember};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 use crate::digest;
 use kube::ResourceExt;
 

@@ -16,11 +16,12 @@ use super::backup::origin::BootstrapSource;
 use super::backup::{fetch, origin};
 use super::{flags, member, name};
 use crate::crd::bootstrap::Spanning;
+use crate::crd::label;
 use crate::crd::member::Begins;
 use crate::crd::pod::AntiAffinity;
 use crate::crd::storage::Medium;
 use crate::crd::tls::Mode;
-use crate::crd::{EtcdCluster, EtcdMember, label};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 use crate::digest;
 
 /// Name of the container in which the server runs.
@@ -57,9 +58,9 @@ pub struct PodParams<'a> {
 }
 
 /// A conversion of a member's data directory to etcd's format.
-pub struct Revert<'a> {
+pub struct Revert {
     /// An image of Quorate.
-    pub image: &'a str,
+    pub image: String,
     /// The etcd release that will run, as `X.Y`.
     pub release: String,
 }
@@ -107,13 +108,13 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
 }
 
 /// Adds the init container that runs `revert`. It isn't part of the pod hash, so no member restarts to get rid of it.
-pub fn add_revert_container(pod: &mut Pod, Revert { image, release }: Revert<'_>) {
+pub fn add_revert_container(pod: &mut Pod, Revert { image, release }: Revert) {
     let spec = pod.spec.get_or_insert_default();
     let server = spec.containers.first().cloned().unwrap_or_default();
     let (data_dir, to) = (format!("--data-dir={}", data_dir()), format!("--to={release}"));
     spec.init_containers.get_or_insert_default().push(Container {
         name: "takeover-revert".to_owned(),
-        image: Some(image.to_owned()),
+        image: Some(image),
         image_pull_policy: server.image_pull_policy,
         command: Some(vec!["/usr/local/bin/etcdutl".to_owned()]),
         args: Some(vec!["takeover".to_owned(), "revert".to_owned(), data_dir, to]),

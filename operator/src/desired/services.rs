@@ -10,8 +10,9 @@ use kube::{Resource, ResourceExt};
 
 use super::member::{cluster_labels, owner};
 use super::name;
+use crate::crd::label;
 use crate::crd::services::{Eviction, Exposure};
-use crate::crd::{EtcdCluster, EtcdMember, label};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 use crate::quorum_size::quorum_size;
 
 fn metadata(cluster: &EtcdCluster, name: String) -> ObjectMeta {

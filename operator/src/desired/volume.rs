@@ -8,8 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::{Resource, ResourceExt};
 
 use super::{member, name, quantity};
+use crate::crd::label;
 use crate::crd::storage::{Medium, Policy};
-use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember, EtcdRestore};
 
 /// Returns a PVC's owner references: the EtcdCluster if `reclaim.onDelete` is `Delete`. Otherwise there are none, so
 /// the PVC outlives its member and the cluster.

@@ -19,11 +19,10 @@ use serde::de::DeserializeOwned;
 use super::decode::Decoded;
 use super::faults::WatchFaults;
 use super::kubernetes::{ClusterObjects, group_by_member};
-use crate::crd::policy::ClusterPolicy;
-use crate::crd::undo::AnyRestore;
-use crate::crd::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore, label};
+use crate::crd::label;
+use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore};
 
-/// Caches of the objects that the operator manages, and of EtcdBackups, EtcdRestores and clusters' policies.
+/// Caches of the objects that the operator manages, and of EtcdBackups and EtcdRestores.
 #[derive(Clone)]
 pub struct Caches {
     pub members: Store<EtcdMember>,
@@ -32,8 +31,7 @@ pub struct Caches {
     pub services: Store<Service>,
     pub pdbs: Store<PodDisruptionBudget>,
     pub backups: Store<EtcdBackup>,
-    pub restores: Store<AnyRestore>,
-    pub policies: Store<ClusterPolicy>,
+    pub restores: Store<EtcdRestore>,
     /// Undecodable objects and failing watches, including those of the EtcdCluster and EtcdBackupSchedule caches.
     pub faults: Arc<WatchFaults>,
 }
@@ -41,13 +39,7 @@ pub struct Caches {
 impl Caches {
     /// Returns the EtcdRestores that replace all data of their clusters.
     pub fn full_restores(&self) -> Vec<Arc<EtcdRestore>> {
-        self.restores.state().iter().filter_map(|restore| restore.to_full()).map(Arc::new).collect()
-    }
-
-    /// Returns the policy of a cluster, if the operator manages one.
-    pub fn policy(&self, cluster: &EtcdCluster) -> Option<Arc<ClusterPolicy>> {
-        let found = self.policies.get(&ObjectRef::new(&cluster.name_any()).within(&cluster.namespace()?));
-        found.filter(|policy| policy.uid() == cluster.uid() && policy.is_managed())
+        self.restores.state().into_iter().filter(|restore| restore.is_full()).collect()
     }
 
     /// Returns the members of a cluster, with their pods and PVCs.
@@ -134,22 +126,14 @@ impl Watches<'_> {
         self.decoded::<K>(config).touched_objects().try_filter_map(decoded).boxed()
     }
 
-    /// Returns the EtcdCluster cache and its change stream. The stream skips status-only changes, which come from the
-    /// operator itself.
+    /// Returns the EtcdCluster cache and its change stream. The stream skips most status-only changes, which come from
+    /// the operator itself.
     pub fn clusters(&self) -> (Store<EtcdCluster>, Changes<EtcdCluster>) {
         let (store, changes) = self.cached(all_objects());
-        let changed = predicates::generation.combine(predicates::annotations);
+        // Once the last rule has left the status, another reconcile must remove the condition `PolicyReady`.
+        let has_policy = |cluster: &EtcdCluster| Some(u64::from(cluster.policy().is_some()));
+        let changed = predicates::generation.combine(predicates::annotations).combine(has_policy);
         (store, changes.predicate_filter(changed, PredicateConfig::default()).boxed())
-    }
-
-    /// Returns the cache of the clusters' policies, and a stream of the clusters that have gained or lost theirs. The
-    /// reconcile for that change of the spec may have run before this cache had it.
-    pub fn policies(&self) -> (Store<ClusterPolicy>, Changes<ClusterPolicy>) {
-        // Faults are tracked by kind. Decoding this view must not clear the fault of an undecodable EtcdCluster.
-        let faults = Arc::default();
-        let (store, changes) = Watches { faults: &faults, ..*self }.cached::<ClusterPolicy>(all_objects());
-        let is_managed = |policy: &ClusterPolicy| Some(u64::from(policy.is_managed()));
-        (store, changes.predicate_filter(is_managed, PredicateConfig::default()).boxed())
     }
 
     fn decoded<K: Watched>(&self, config: watcher::Config) -> Changes<watcher::Event<Decoded<K>>> {

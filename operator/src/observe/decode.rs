@@ -149,7 +149,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::crd::EtcdCluster;
+    use crate::crd::v1alpha1::EtcdCluster;
 
     #[test]
     fn undecodable_object_reports_field_and_does_not_fail_list() {

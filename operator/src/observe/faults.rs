@@ -113,7 +113,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::crd::EtcdCluster;
+    use crate::crd::v1alpha1::EtcdCluster;
 
     fn cluster(replicas: i64) -> Decoded<EtcdCluster> {
         serde_json::from_value(json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {"replicas": replicas}}))

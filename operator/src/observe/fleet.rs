@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::crd::EtcdCluster;
+use crate::crd::v1alpha1::EtcdCluster;
 
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {

@@ -8,7 +8,8 @@ use kube::{Client, ResourceExt};
 
 use super::pod;
 use super::world::Member;
-use crate::crd::{EtcdCluster, EtcdMember, label};
+use crate::crd::label;
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 use crate::desired::name;
 use crate::etcd_client::MemberEndpoint;
 use crate::kubernetes::is_owned_by;

@@ -7,8 +7,8 @@ use kube::{Resource, ResourceExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::crd::undo::AnyRestore;
-use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMemberSpec, EtcdRestore, label};
+use crate::crd::label;
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMemberSpec, EtcdRestore};
 use crate::desired::name;
 
 /// Value of the annotation [`label::SAVED`].
@@ -109,12 +109,6 @@ impl Durable for EtcdBackupSchedule {
 impl Durable for EtcdBackup {
     fn is_durable(field: &str, is_finished: bool) -> bool {
         if is_finished { field != "observedGeneration" } else { ["phase", "id"].contains(&field) }
-    }
-}
-
-impl Durable for AnyRestore {
-    fn is_durable(field: &str, is_finished: bool) -> bool {
-        EtcdRestore::is_durable(field, is_finished)
     }
 }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::named;
 use crate::certificates::contents::{self, CertKind};
-use crate::crd::EtcdCluster;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::{auth, name};
 
 /// Bounds how long a user's change to a Secret goes unnoticed.

@@ -9,7 +9,7 @@ use super::{Member, named};
 use crate::crd::bootstrap::{Migrate, Origin};
 use crate::crd::member::Begins;
 use crate::crd::store::{Encryption, Store};
-use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore};
 use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource, SourceEtcd};
 
 /// Returns the source of the first member's data. The source is needed only until the first member has served; after
@@ -25,17 +25,17 @@ pub async fn resolve(
         return Ok(BootstrapSource::Empty);
     }
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
-    let origin = match (restore, cluster.spec.origin(), cluster.spec.migrate()) {
-        (Some(restore), _, _) => &restore.spec.origin,
-        (None, Some(origin), _) => origin,
-        (None, None, Some(migrate)) => {
+    let requested = restore.and_then(|restore| restore.spec.origin.as_ref());
+    let origin = match (requested.or(cluster.spec.origin()), cluster.spec.migrate()) {
+        (Some(origin), _) => origin,
+        (None, Some(migrate)) => {
             let secrets = [("bootstrap.migrate.tlsSecret", migrate.tls_secret.as_deref(), &["ca.crt"][..])];
             return Ok(match missing_secret(client, &namespace, &secrets).await? {
                 Some(missing) => BootstrapSource::Missing(MissingSource::pending(missing)),
                 None => BootstrapSource::Etcd(Box::new(etcd(client, &namespace, migrate).await?)),
             });
         }
-        (None, None, None) => return Ok(BootstrapSource::Empty),
+        (None, None) => return Ok(BootstrapSource::Empty),
     };
     let backup = find_backup(client, &namespace, origin, restore).await?;
     Ok(match RestoreSource::from_origin(origin, cluster, backup.as_ref()) {

@@ -1,7 +1,6 @@
 //! The observed state of a cluster: the planner's only input.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -16,11 +15,11 @@ use super::pod;
 use crate::certificates::Certificates;
 use crate::crd::auth::AuthStatus;
 use crate::crd::condition::Reason;
+use crate::crd::label;
 use crate::crd::member::Leaves;
-use crate::crd::policy::ClusterPolicy;
-use crate::crd::status::{EtcdClusterStatus, RestoredStatus};
+use crate::crd::status::RestoredStatus;
 use crate::crd::storage::{Medium, Policy};
-use crate::crd::{EtcdCluster, EtcdMember, label};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus, EtcdMember};
 use crate::desired::backup::origin::BootstrapSource;
 use crate::desired::platform::Platform;
 use crate::desired::volume;
@@ -63,8 +62,6 @@ pub struct World {
     pub new_member_name: String,
     /// Result of this reconcile's check of users and roles. `None` if nothing was checked.
     pub auth: Option<AuthOutcome>,
-    /// The cluster's policy, if the operator manages one.
-    pub policy: Option<Arc<ClusterPolicy>>,
     /// The condition `PolicyReady` after this reconcile.
     pub policy_ready: Option<Condition>,
 }
@@ -168,10 +165,7 @@ impl World {
 
     /// Returns the leader priority that `spec.policy` gives a member, or the server's default.
     pub fn leader_priority(&self, entry: &MemberEntry) -> i32 {
-        self.policy
-            .as_ref()
-            .and_then(|policy| policy.managed()?.leader_priorities.get(&entry.name).copied())
-            .unwrap_or(1)
+        self.cluster.policy().and_then(|(_, managed)| managed.leader_priorities.get(&entry.name).copied()).unwrap_or(1)
     }
 
     pub fn has_volumes(&self) -> bool {

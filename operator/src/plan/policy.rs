@@ -112,8 +112,6 @@ pub fn describe(change: &Change) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::{from_value, json};
 
     use super::*;
@@ -160,8 +158,8 @@ mod tests {
         let mut world = Sim::converged(3).world();
         let EtcdState::Available(view) = world.etcd.clone() else { panic!("no quorum") };
         for arbiter in view.voters().filter(|entry| entry.id != view.leader()) {
-            let status = json!({"policy": {"leaderPriorities": {arbiter.name.as_str(): 0}}});
-            world.policy = Some(Arc::new(from_value(json!({"metadata": {}, "spec": {}, "status": status})).unwrap()));
+            let managed = json!({"leaderPriorities": {arbiter.name.as_str(): 0}});
+            world.cluster.status.as_mut().unwrap().policy = from_value(managed).unwrap();
             let other = transferee(&world, &view, view.leader()).unwrap();
             assert_ne!(other, arbiter.id);
             let mut lagging = view.clone();

@@ -4,8 +4,9 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::crd::condition::Reason;
-use crate::crd::member::{EtcdMember, Leaves};
+use crate::crd::member::Leaves;
 use crate::crd::status::Phase;
+use crate::crd::v1alpha1::EtcdMember;
 
 /// A single change to a cluster. Each reconcile executes at most one step.
 #[derive(Clone, Debug, PartialEq)]

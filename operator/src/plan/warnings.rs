@@ -6,7 +6,7 @@ use kube::ResourceExt;
 use super::recovery::restore_request::pitr_auth_warning;
 use super::step::{Decision, Step};
 use crate::crd::condition;
-use crate::crd::status::EtcdClusterStatus;
+use crate::crd::v1alpha1::EtcdClusterStatus;
 use crate::observe::World;
 
 /// Returns an event reason and a message for each newly detected warning.

@@ -11,11 +11,10 @@ use kube::runtime::events::EventType;
 use serde_json::json;
 
 use super::saved::{original_status, save};
-use super::{Context, POLL_INTERVAL, STEP_DELAY, refetch, write_status};
+use super::{Context, POLL_INTERVAL, STEP_DELAY, refetch, write_cluster_status};
 use crate::act::{self, NamespacedObject};
 use crate::crd::condition::Reason;
-use crate::crd::status::EtcdClusterStatus;
-use crate::crd::{EtcdCluster, EtcdMember};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus, EtcdMember};
 use crate::desired::{member, name};
 use crate::observe::cache;
 use crate::observe::saved::{self, SavedState};
@@ -81,7 +80,7 @@ async fn resume(
                 status::waiting(&restored, Reason::Restoring, "the restored members are starting", now)
             }
         };
-    write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
+    write_cluster_status(&context.client, cluster, &status).await?;
     Ok(POLL_INTERVAL)
 }
 

@@ -12,12 +12,13 @@ use serde_json::json;
 
 use super::{
     Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, migration,
-    policy, refetch, saved, write_status,
+    policy, refetch, saved, write_cluster_status,
 };
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, cert_manager, rotation};
+use crate::crd::backup;
 use crate::crd::status::Phase;
-use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore, backup};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore};
 use crate::desired::name;
 use crate::observe::kubernetes::ClusterObjects;
 use crate::observe::members::login::RootPasswords;
@@ -313,7 +314,6 @@ async fn observe(
         default_image: context.image.clone(),
         certificates,
         auth: None,
-        policy: context.caches.policy(cluster),
         policy_ready: None,
     };
     let decision = context.update_gate.plan(&mut world, bypass_cache);
@@ -403,7 +403,7 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     events.extend(events::for_warnings(world, decision));
     context.events.publish(&world.cluster, events).await;
     let cluster = &world.cluster;
-    write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
+    write_cluster_status(&context.client, cluster, &status).await?;
     let mut saved = SavedState::new(cluster, &status, context.kubernetes_id().await?);
     saved.members =
         world.members.iter().chain(&world.retired).map(|member| (member.name(), member.object.spec.clone())).collect();
@@ -431,7 +431,7 @@ async fn report_error(cluster: &EtcdCluster, context: &Context, error: &Error, i
         // Refetch the cluster, so that stale fields don't overwrite the rest of the status.
         let Some(cluster) = refetch(&context.client, cluster).await? else { return Ok(()) };
         let status = status::with_error(&cluster, &message, unknown, Timestamp::now());
-        write_status(&context.client, &cluster, cluster.status.as_ref(), &status).await
+        write_cluster_status(&context.client, &cluster, &status).await
     };
     if let Err(error) = update.await {
         tracing::debug!(error = &error as &dyn std::error::Error, "the status could not be written either");

@@ -8,10 +8,9 @@ use kube::api::Api;
 
 use super::{Context, Error};
 use crate::certificates::rotation;
-use crate::crd::backup::EtcdBackup;
+use crate::crd::condition;
 use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
-use crate::crd::schedule::EtcdBackupSchedule;
-use crate::crd::{EtcdCluster, condition};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
 use crate::etcd_client::Client;
 use crate::kubernetes::is_owned_by;
 use crate::observe::kubernetes;

@@ -17,7 +17,7 @@ use tokio::sync::SetOnce;
 
 use super::{AuthChecks, Context, UpdateGate};
 use crate::backoff::Backoffs;
-use crate::crd::EtcdCluster;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::platform::Platform;
 use crate::events::EventPublisher;
 use crate::kubernetes::unwatched::Unwatched;
@@ -75,7 +75,6 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         pdbs: cache(Vec::new()),
         backups: cache(Vec::new()),
         restores: cache(Vec::new()),
-        policies: cache(Vec::new()),
         faults: Arc::default(),
     };
     Arc::new(Context {

@@ -9,10 +9,11 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use rand::distr::{Alphanumeric, SampleString};
 
-use super::{Context, Error, POLL_INTERVAL, sync_deployment, write_status};
+use super::{Context, Error, POLL_INTERVAL, sync_deployment, write_cluster_status};
+use crate::crd::label;
 use crate::crd::member::Begins;
-use crate::crd::status::{EtcdClusterStatus, MigrationPhase, MigrationStatus};
-use crate::crd::{EtcdCluster, label};
+use crate::crd::status::{MigrationPhase, MigrationStatus};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus};
 use crate::desired::backup::{deployment, job};
 use crate::observe::{World, follower as observed, source};
 use crate::plan::Step;
@@ -88,6 +89,6 @@ pub async fn cut_over(namespace: &str, world: &World, context: &Context) -> Resu
         }
     };
     let status = EtcdClusterStatus { migration: Some(migration), ..before };
-    write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
+    write_cluster_status(&context.client, cluster, &status).await?;
     Ok(Action::requeue(if cut.is_ok() { Duration::ZERO } else { POLL_INTERVAL }))
 }

@@ -38,7 +38,8 @@ pub use update_gate::UpdateGate;
 
 use crate::backoff::Backoffs;
 use crate::certificates::rotation;
-use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
+use crate::crd::label;
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdClusterStatus, EtcdRestore};
 use crate::desired::platform::Platform;
 use crate::events::EventPublisher;
 use crate::kubernetes::is_owned_by;
@@ -129,7 +130,7 @@ impl Context {
     /// Reconciles can't call kube's `wait_until_ready` themselves: each is a separate task, and kube wakes only the
     /// last task that called it. kube's controllers call it too, so this function must run in their task.
     pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
-        let Caches { members, pods, pvcs, services, pdbs, backups, restores, policies, faults: _ } = &self.caches;
+        let Caches { members, pods, pvcs, services, pdbs, backups, restores, faults: _ } = &self.caches;
         let all = async {
             tokio::try_join!(
                 self.clusters.wait_until_ready(),
@@ -141,7 +142,6 @@ impl Context {
                 pdbs.wait_until_ready(),
                 backups.wait_until_ready(),
                 restores.wait_until_ready(),
-                policies.wait_until_ready(),
             )
         };
         let is_synced = tokio::select! {
@@ -187,6 +187,13 @@ where
 
 fn uids<K: Resource<DynamicType = ()> + Clone + 'static>(store: &Store<K>) -> HashSet<String> {
     store.state().iter().filter_map(|object| object.uid()).collect()
+}
+
+/// Writes a cluster's status, except for `status.policy`. The policy's reconcile writes that field, and may have done
+/// so since `cluster` was read.
+async fn write_cluster_status(client: &Client, cluster: &EtcdCluster, status: &EtcdClusterStatus) -> kube::Result<()> {
+    let without_policy = |status: &EtcdClusterStatus| EtcdClusterStatus { policy: None, ..status.clone() };
+    write_status(client, cluster, cluster.status.as_ref().map(without_policy).as_ref(), &without_policy(status)).await
 }
 
 /// Writes a status, if it has changed.
@@ -347,5 +354,30 @@ mod tests {
         null_removed_fields(&before, &mut after);
         let wanted = json!({"a": 2, "recorder": {"phase": "Recording", "gap": null}, "list": [{"y": 1}], "gone": null});
         assert_eq!(after, wanted);
+    }
+
+    #[tokio::test]
+    async fn cluster_status_write_leaves_policy_alone() {
+        let object = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {}, "status": {"policy": {}}});
+        let cluster: EtcdCluster = serde_json::from_value(object.clone()).unwrap();
+        let (client, requests) = fixture::api(move |_, patch| {
+            assert_eq!(patch["status"].get("policy"), None);
+            (200, object.clone())
+        });
+        for status in [cluster.status.clone().unwrap(), EtcdClusterStatus::default()] {
+            write_cluster_status(&client, &cluster, &EtcdClusterStatus { voters: 3, ..status }).await.unwrap();
+        }
+        assert_eq!(requests.lock().len(), 2);
+    }
+
+    #[test]
+    fn running_undo_is_no_active_restore() {
+        let origin = json!({"backupName": "b"});
+        for (form, value) in [("undo", json!({"prefix": "p", "origin": origin})), ("origin", origin)] {
+            let spec = json!({"clusterName": "a", form: value});
+            let object = json!({"metadata": {}, "spec": spec, "status": {"phase": "Restoring"}});
+            let restores = [Arc::new(serde_json::from_value(object).unwrap())];
+            assert_eq!(active_restore(&restores, None, "a").is_some(), form == "origin");
+        }
     }
 }

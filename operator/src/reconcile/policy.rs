@@ -7,10 +7,12 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
 use quorate_proto::policy::GetResponse;
+use serde_json::json;
 
 use super::{Context, refetch, write_status};
 use crate::crd::condition::POLICY_READY;
-use crate::crd::policy::{ClusterPolicy, ClusterPolicyStatus, ManagedRules, Rules};
+use crate::crd::policy::{ManagedRules, Rules};
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::etcd_client::{self, Client};
 use crate::observe::members::probe::Connections;
 use crate::observe::zone::{self, Zone};
@@ -57,7 +59,7 @@ pub(super) async fn reconcile(
     connections: &Connections,
     context: &Context,
 ) -> Option<Condition> {
-    let cached = world.policy.as_deref()?;
+    world.cluster.policy()?;
     let before = world.cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     let generation = world.cluster.metadata.generation;
     let condition = |what: (&str, &str, &str)| readiness::condition(before, POLICY_READY, what, generation, world.now);
@@ -67,7 +69,7 @@ pub(super) async fn reconcile(
             "spec.policy is checked once a quorum responds, and no pause, step, restore or migration is under way";
         return Some(current.cloned().unwrap_or_else(|| condition(("Unknown", "PolicyPending", message))));
     };
-    let result = tokio::time::timeout(SYNC_TIMEOUT, sync(cached, world, client, context)).await;
+    let result = tokio::time::timeout(SYNC_TIMEOUT, sync(world, client, context)).await;
     Some(match result.unwrap_or(Err(Error::Timeout)) {
         Ok(()) => condition(("True", "PolicyAsDeclared", "quotas, user limits and leader priorities are as declared")),
         Err(error) => condition(("False", error.reason(), &act::format_error(&error))),
@@ -81,9 +83,9 @@ fn idle_client<'a>(world: &World, decision: &Decision, connections: &'a Connecti
     act::leader_client(Some(view), connections).ok().filter(|_| !is_busy && !world.cluster.spec.paused)
 }
 
-async fn sync(cached: &ClusterPolicy, world: &World, client: &Client, context: &Context) -> Result<(), Error> {
-    let Some(mut cluster) = refetch(&context.client, cached).await? else { return Ok(()) };
-    let rules = cluster.spec.policy.clone().unwrap_or_default();
+async fn sync(world: &World, client: &Client, context: &Context) -> Result<(), Error> {
+    let Some(cluster) = refetch(&context.client, &world.cluster).await? else { return Ok(()) };
+    let Some((rules, mut recorded)) = cluster.policy() else { return Ok(()) };
     let found = match client.policy().await? {
         Some(found) => found,
         None if rules == Rules::default() => GetResponse::default(),
@@ -95,16 +97,17 @@ async fn sync(cached: &ClusterPolicy, world: &World, client: &Client, context: &
             zones.insert(member.name(), zone::read(&context.client, member.pod.as_ref()).await);
         }
     }
-    let before = cluster.managed().cloned().unwrap_or_default();
-    let PolicyDecision { changes, managed } = policy::next(&rules, &zones, &before, &found);
+    let PolicyDecision { changes, managed } = policy::next(&rules, &zones, &recorded, &found);
     if !changes.is_empty() {
-        record(&mut cluster, policy::write_ahead(&before, &managed), context).await?;
+        let intended = policy::write_ahead(&recorded, &managed);
+        record(&cluster, &recorded, &intended, context).await?;
+        recorded = intended;
         let note = changes.iter().map(policy::describe).collect::<Vec<_>>().join("; ");
         client.update_policy(changes).await?;
         let event = events::event(EventType::Normal, "PolicyChanged", "Policy", &note, None);
         context.events.publish(&world.cluster, vec![event]).await;
     }
-    record(&mut cluster, managed, context).await?;
+    record(&cluster, &recorded, &managed, context).await?;
     zones.into_iter().try_for_each(|(member, zone)| match zone {
         Zone::Unknown(why) => Err(Error::ZoneUnknown { member, why }),
         Zone::Known(_) | Zone::Unscheduled => Ok(()),
@@ -112,9 +115,7 @@ async fn sync(cached: &ClusterPolicy, world: &World, client: &Client, context: &
 }
 
 /// Writes `status.policy`, or removes it if no rule is managed.
-async fn record(cluster: &mut ClusterPolicy, managed: ManagedRules, context: &Context) -> kube::Result<()> {
-    let status = ClusterPolicyStatus { policy: (managed != ManagedRules::default()).then_some(managed) };
-    write_status(&context.client, &*cluster, cluster.status.as_ref(), &status).await?;
-    cluster.status = Some(status);
-    Ok(())
+async fn record(cluster: &EtcdCluster, old: &ManagedRules, new: &ManagedRules, context: &Context) -> kube::Result<()> {
+    let status = |rules: &ManagedRules| json!({"policy": (*rules != ManagedRules::default()).then_some(rules)});
+    write_status(&context.client, cluster, Some(&status(old)), &status(new)).await
 }

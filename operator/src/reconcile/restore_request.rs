@@ -15,10 +15,9 @@ use super::job::track;
 use super::saved::{original_status, write_and_save};
 use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, refetch, undo};
 use crate::crd::bootstrap::Origin;
-use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase};
+use crate::crd::restore::Phase;
 use crate::crd::storage::Medium;
-use crate::crd::undo::AnyRestore;
-use crate::crd::{EtcdBackup, EtcdCluster};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore, EtcdRestoreStatus};
 use crate::desired::backup::origin::{MissingSource, RestoreSource};
 use crate::desired::backup::{job, origin};
 use crate::desired::{member, name, volume};
@@ -26,27 +25,27 @@ use crate::observe::{Member, cache, source};
 use crate::plan::recovery::restore_request::{self, FetchAction, ObservedRestore, RestoreDecision, TargetPvc};
 use crate::{act, events};
 
-pub async fn reconcile(restore: Arc<AnyRestore>, context: Arc<Context>) -> Result<Action, Error> {
+pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Result<Action, Error> {
     if restore.metadata.deletion_timestamp.is_some() || !context.caches_synced().await {
         return Ok(Action::await_change());
     }
     let namespace = restore.namespace().unwrap_or_default();
     let Some(restore) = refetch(&context.client, &*restore).await? else { return Ok(Action::await_change()) };
-    if let Some(spec) = &restore.spec.undo {
-        return undo::reconcile(&restore, spec, &context).await;
-    }
-    // An undo has neither form if an older CRD has pruned it.
-    let Some(restore) = restore.to_full() else { return Ok(Action::await_change()) };
     let saved = original_status(&restore);
-    if let Some(status) = restore_request::final_status(&restore, restore.status.clone(), saved, Timestamp::now()) {
+    if let Some(status) = restore_request::final_status(&restore, saved, Timestamp::now()) {
         write_and_save(&context, &restore, restore.status.as_ref(), &status).await?;
         return Ok(Action::await_change());
     }
-    advance(restore, &namespace, &context).await
+    match (&restore.spec.undo, &restore.spec.origin) {
+        (Some(undo), _) => undo::reconcile(&restore, undo, &context).await,
+        (None, Some(origin)) => advance(&restore, origin, &namespace, &context).await,
+        // An undo has neither form if an older CRD has pruned it.
+        (None, None) => Ok(Action::await_change()),
+    }
 }
 
-/// Advances an unfinished restore.
-async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Result<Action, Error> {
+/// Advances an unfinished full restore.
+async fn advance(restore: &EtcdRestore, origin: &Origin, namespace: &str, context: &Context) -> Result<Action, Error> {
     let before = restore.status.as_ref().and_then(|status| status.phase);
     let (name, uid) = (restore.name_any(), restore.uid().unwrap_or_default());
     let cluster_name = &restore.spec.cluster_name;
@@ -55,22 +54,22 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
         return Ok(Action::requeue(RETRY_INTERVAL));
     }
     let cluster = context.cluster(namespace, cluster_name);
-    let backup = source::find_backup(&context.client, namespace, &restore.spec.origin, Some(&restore)).await?;
-    let (found, missing) = find_source(&restore.spec.origin, cluster.as_deref(), backup.as_ref(), context).await?;
+    let backup = source::find_backup(&context.client, namespace, origin, Some(restore)).await?;
+    let (found, missing) = find_source(origin, cluster.as_deref(), backup.as_ref(), context).await?;
     let tracked = track(&context.client, namespace, &job::fetch_job_name(&name), &uid).await?;
     let members = cluster.as_deref().map(|cluster| context.caches.objects(cluster).members).unwrap_or_default();
     let target_pvc = match &cluster {
         Some(cluster) if cluster.spec.storage.medium == Medium::Disk => {
-            find_target_pvc(&context.client, namespace, &restore, &members).await?
+            find_target_pvc(&context.client, namespace, restore, &members).await?
         }
         _ => TargetPvc::Present,
     };
     let is_old = |member: &&Member| member.object.spec.incarnation.as_ref() != Some(&uid);
     let terminating = members.iter().filter(is_old).filter(|member| member.would_lose_data());
     let observed = ObservedRestore {
-        restore: &restore,
+        restore,
         cluster: cluster.as_deref(),
-        other: find_preceding(&restore, context),
+        other: find_preceding(restore, context),
         missing,
         source: backup.as_ref().and_then(origin::save_backup),
         fetch: tracked.outcome.clone(),
@@ -82,7 +81,7 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
     };
     let RestoreDecision { fetch, mut status } = restore_request::next(&observed);
     if let (FetchAction::Start, Some(source), Some(cluster)) = (fetch, found, &cluster)
-        && let Err(error) = start_fetch(&restore, cluster, source, context).await
+        && let Err(error) = start_fetch(restore, cluster, source, context).await
     {
         status = refused(&observed, error)?;
     }
@@ -95,9 +94,9 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
         delete_target_pvc(&context.client, namespace, &name::bootstrap_member(cluster_name, &uid)).await?;
     }
     if status.phase != before {
-        publish_event(&restore, status.phase, status.message.as_deref().unwrap_or_default(), context).await;
+        publish_event(restore, status.phase, status.message.as_deref().unwrap_or_default(), context).await;
     }
-    write_and_save(context, &restore, restore.status.as_ref(), &status).await?;
+    write_and_save(context, restore, restore.status.as_ref(), &status).await?;
     if status.phase == Some(Phase::Restoring) {
         tracked.clean_up(&context.client, namespace).await?;
     }
@@ -202,12 +201,7 @@ fn unused_pvcs(cluster: &EtcdCluster, members: &[Member], context: &Context) -> 
     unused.map(|pvc| pvc.name_any()).collect()
 }
 
-pub(super) async fn publish_event(
-    restore: &impl Resource<DynamicType = ()>,
-    phase: Option<Phase>,
-    message: &str,
-    context: &Context,
-) {
+pub(super) async fn publish_event(restore: &EtcdRestore, phase: Option<Phase>, message: &str, context: &Context) {
     let (type_, reason) = match phase {
         Some(Phase::Completed) => (EventType::Normal, "RestoreCompleted"),
         Some(Phase::Failed) => (EventType::Warning, "RestoreFailed"),
@@ -235,7 +229,7 @@ mod tests {
         let spec = json!({"clusterName": "a", "origin": {"backupName": "b"}, "confirm": "c1"});
         let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore",
             "metadata": {"name": "r", "namespace": "ns", "uid": "r-uid"}, "spec": spec, "status": {"phase": "Restoring"}});
-        let restore: AnyRestore = serde_json::from_value(object.clone()).unwrap();
+        let restore: EtcdRestore = serde_json::from_value(object.clone()).unwrap();
         let (client, requests) = fixture::api(move |_, _| (200, object.clone()));
         let (clusters, _writer) = reflector::store();
         let reconciling = reconcile(Arc::new(restore), fixture::starting_context(client, clusters));

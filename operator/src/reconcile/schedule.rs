@@ -11,9 +11,8 @@ use kube::{Resource, ResourceExt};
 
 use super::saved::{original_status, write_and_save};
 use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, backups_of, drill, refetch, sync_deployment};
-use crate::crd::backup::EtcdBackup;
-use crate::crd::schedule::EtcdBackupSchedule;
-use crate::crd::{EtcdCluster, condition, label};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
+use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
 use crate::observe::{follower as observed, source};
 use crate::plan::backup::REFERENCE_MISSING;
@@ -148,7 +147,7 @@ fn scheduled_backups(schedule: &EtcdBackupSchedule, namespace: &str, context: &C
 /// which duplicates another condition.
 async fn publish_warnings(
     schedule: &EtcdBackupSchedule,
-    status: &crate::crd::schedule::EtcdBackupScheduleStatus,
+    status: &crate::crd::v1alpha1::EtcdBackupScheduleStatus,
     context: &Context,
 ) {
     let before = schedule.status.as_ref();
@@ -168,7 +167,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::crd::status::EtcdClusterStatus;
+    use crate::crd::v1alpha1::EtcdClusterStatus;
     use crate::reconcile::fixture;
 
     #[tokio::test]

@@ -6,21 +6,18 @@ use kube::runtime::controller::Action;
 
 use super::job::track;
 use super::restore_request::{find_source, next_reconcile, publish_event};
-use super::saved::{original_status, write_and_save};
+use super::saved::write_and_save;
 use super::{Context, Error, RETRY_INTERVAL, active_restore};
 use crate::act;
-use crate::crd::EtcdCluster;
-use crate::crd::undo::{AnyRestore, Undo};
+use crate::crd::undo::Undo;
+use crate::crd::v1alpha1::{EtcdCluster, EtcdRestore};
 use crate::desired::backup::job;
 use crate::observe::{cache, source};
 use crate::plan::recovery::undo::{self, ObservedUndo, UndoDecision};
 
-pub(super) async fn reconcile(restore: &AnyRestore, spec: &Undo, context: &Context) -> Result<Action, Error> {
+/// Advances an unfinished undo.
+pub(super) async fn reconcile(restore: &EtcdRestore, spec: &Undo, context: &Context) -> Result<Action, Error> {
     let (before, now) = (restore.status.as_ref(), Timestamp::now());
-    if let Some(status) = undo::final_status(restore, original_status(restore), now) {
-        write_and_save(context, restore, before, &status).await?;
-        return Ok(Action::await_change());
-    }
     let (namespace, cluster_name) = (restore.namespace().unwrap_or_default(), &restore.spec.cluster_name);
     if context.caches.faults.is_undecodable::<EtcdCluster>(&namespace, cluster_name) {
         // The cluster is missing from the cache, but wasn't deleted.
@@ -55,9 +52,9 @@ pub(super) async fn reconcile(restore: &AnyRestore, spec: &Undo, context: &Conte
             created => created?,
         }
     }
-    let phase = status.progress.phase;
-    if phase != before.and_then(|before| before.progress.phase) {
-        publish_event(restore, phase, status.progress.message.as_deref().unwrap_or_default(), context).await;
+    let phase = status.phase;
+    if phase != before.and_then(|before| before.phase) {
+        publish_event(restore, phase, status.message.as_deref().unwrap_or_default(), context).await;
     }
     write_and_save(context, restore, before, &status).await?;
     tracked.clean_up(&context.client, &namespace).await?;

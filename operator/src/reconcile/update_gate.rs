@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 use parking_lot::Mutex;
 
-use crate::crd::EtcdCluster;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::observe::World;
 use crate::observe::fleet::Fleet;
 use crate::plan::rollout::{canary, update};

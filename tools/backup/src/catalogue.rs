@@ -6,7 +6,8 @@ use futures::TryStreamExt;
 use jiff::{SignedDuration, Timestamp};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
-use serde::{Deserialize, Serialize};
+use quorate_backup_report::Summary;
+use serde::Deserialize;
 
 use crate::changes::ChunkName;
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
@@ -65,23 +66,6 @@ impl From<Error> for Failure {
 
 fn list_error(error: object_store::Error) -> Error {
     Error::List(error.into())
-}
-
-/// Summary of the backups in a store.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Summary {
-    pub count: usize,
-    pub oldest: String,
-    pub newest: String,
-    pub stored_bytes: u64,
-    /// Number of unreadable backups in the whole store, regardless of cluster.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub unreadable: usize,
-}
-
-fn is_zero(number: &usize) -> bool {
-    *number == 0
 }
 
 #[derive(Deserialize)]

@@ -191,9 +191,9 @@ async fn run_list(access: &StoreAccess) -> Result<Value, Failure> {
     let mut out = std::io::stdout().lock();
     for entry in &listed.entries {
         let mut line = entry.manifest.report();
-        line["storedBytes"] = json!(entry.stored_bytes);
+        line.stored_bytes = entry.stored_bytes;
         // Writing fails if the reader has closed the pipe.
-        if writeln!(out, "{line}").is_err() {
+        if writeln!(out, "{}", json!(line)).is_err() {
             break;
         }
     }

@@ -2,9 +2,10 @@
 //! incomplete upload. A store has no index besides its manifests.
 
 use jiff::Timestamp;
+use quorate_backup_report::Backup;
+pub use quorate_backup_report::KvHash;
 use quorate_format::hex;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 /// Newest version of the manifest's format. Readers reject a higher number.
@@ -55,16 +56,6 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
     pub parts: Vec<Part>,
-}
-
-/// The member's `HashKV` response, which matched the hash computed from the snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct KvHash {
-    pub hash: u32,
-    pub revision: i64,
-    /// The member's compact revision when it computed the hash.
-    pub compact_revision: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,17 +123,23 @@ impl Manifest {
     }
 
     /// Returns the fields for a report, without the list of parts.
-    pub fn report(&self) -> Value {
-        let mut report = json!({
-            "id": self.id, "clusterId": self.cluster_id, "revision": self.revision,
-            "compactRevision": self.compact_revision, "keys": self.keys, "databaseBytes": self.database_bytes,
-            "storedBytes": self.stored_bytes(), "sha256": self.database_sha256, "hash": self.hash,
-            "etcdVersion": self.etcd_version, "started": self.started, "taken": self.taken, "finished": self.finished,
-        });
-        if let Some(branch) = &self.branch {
-            report["branch"] = json!(branch);
+    pub fn report(&self) -> Backup {
+        Backup {
+            id: self.id.clone(),
+            cluster_id: self.cluster_id.clone(),
+            branch: self.branch.clone(),
+            revision: self.revision,
+            compact_revision: self.compact_revision,
+            keys: self.keys,
+            database_bytes: self.database_bytes,
+            stored_bytes: self.stored_bytes(),
+            sha256: self.database_sha256.clone(),
+            hash: self.hash,
+            etcd_version: self.etcd_version.clone(),
+            started: self.started,
+            taken: self.taken,
+            finished: self.finished,
         }
-        report
     }
 
     pub fn stored_bytes(&self) -> u64 {

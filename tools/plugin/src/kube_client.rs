@@ -7,7 +7,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Resource, ResourceExt};
-use quorate_operator::crd::{EtcdCluster, label};
+use quorate_operator::crd::label;
+use quorate_operator::crd::v1alpha1::EtcdCluster;
 use quorate_operator::observe::decode::Decoded;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -147,7 +148,7 @@ impl KubeClient {
 
 #[cfg(test)]
 mod tests {
-    use quorate_operator::crd::EtcdBackup;
+    use quorate_operator::crd::v1alpha1::EtcdBackup;
     use serde_json::json;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

@@ -67,7 +67,8 @@ pub(super) fn pack(paths: &Paths, release: &Release, parent: &Path, name: &str, 
         Compression::Fast => "--fast",
     };
     let mut tar = tar(paths, release, parent, file);
-    tar.arg(format!("--use-compress-program=gzip --no-name {level}")).arg(name);
+    // The operator's chart links to `crds/`, which is outside its archive.
+    tar.arg("--dereference").arg(format!("--use-compress-program=gzip --no-name {level}")).arg(name);
     run::run(tar)
 }
 

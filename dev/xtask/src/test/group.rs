@@ -75,7 +75,7 @@ impl Group {
     /// Returns the group's integration tests, by their names in the crates' directories `tests/`.
     fn suites(self) -> &'static [&'static str] {
         match self {
-            Group::InProcess => &["bbolt", "store", "wal"],
+            Group::InProcess => &["bbolt", "released", "store", "wal"],
             Group::SimulationBasic | Group::SimulationExtra | Group::Simulation => &["seeds"],
             Group::Smoke => &["server", "compat", "operator", "install"],
             Group::ProcessesBasic | Group::ProcessesExtra | Group::Processes => &["server", "compat"],

@@ -23,13 +23,25 @@ pub async fn takeover_with_return_to_etcd_loses_no_acknowledged_write(env: &mut 
     let members = wait_for_stage(namespace, "Etcd").await;
 
     let writer = Writer::start(env).await;
-    for (image, stage) in [(&quorate, "ReadyToFinalize"), (&etcd, "Etcd"), (&quorate, "ReadyToFinalize")] {
+    for (image, stage) in [(&quorate, "ReadyToFinalize"), (&etcd, "Etcd")] {
         namespace.patch_spec(CLUSTER, json!({"image": image})).await;
         assert_eq!(wait_for_stage(namespace, stage).await, members);
     }
-    let pods = pod_uids(namespace).await;
+
+    // The second takeover uses the spec, which overrides the annotations.
+    namespace.patch_spec(CLUSTER, json!({"takeover": {"from": repository}})).await;
+    annotate(namespace, "quorate.io/takeover-from", "ignored").await;
     annotate(namespace, "quorate.io/takeover-finalize", "true").await;
+    namespace.patch_spec(CLUSTER, json!({"image": quorate})).await;
+    assert_eq!(wait_for_stage(namespace, "ReadyToFinalize").await, members);
+    let pods = pod_uids(namespace).await;
+    namespace.patch_spec(CLUSTER, json!({"takeover": {"finalize": true}})).await;
     assert_eq!(wait_for_stage(namespace, "Finalized").await, members);
+    for unset in [json!({"finalize": false}), Value::Null] {
+        let (path, patch) = (namespace.path(CLUSTER), json!({"spec": {"takeover": unset}}));
+        let (code, body) = namespace.kubernetes.api().call(Method::PATCH, &path, Some(&patch)).await.unwrap();
+        assert_eq!(code, 422, "{body:#}");
+    }
 
     namespace.patch_spec(CLUSTER, json!({"image": etcd})).await;
     let is_refused = |cluster: &Value| condition(cluster, "Stalled")["reason"] == "VersionRefused";

@@ -4,4 +4,3 @@ pub(crate) mod bounds;
 pub(crate) mod field_info;
 pub mod reference;
 pub mod values;
-pub(crate) mod view;

@@ -7,9 +7,8 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use serde_json::Value;
 
 use super::field_info::{self, FieldInfo};
-use crate::crd::policy::ClusterPolicy;
-use crate::crd::undo::AnyRestore;
-use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, definitions};
+use crate::crd::definitions;
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, EtcdRestore};
 
 /// Version of the Kubernetes API reference to link to.
 const KUBERNETES_VERSION: &str = "v1.33";
@@ -32,11 +31,11 @@ pub fn markdown() -> String {
 /// Returns the details of all fields, in the order of [`definitions`].
 pub(crate) fn all_field_infos() -> [BTreeMap<String, FieldInfo>; 5] {
     [
-        field_info::by_path::<EtcdCluster>().into_iter().chain(field_info::by_path::<ClusterPolicy>()).collect(),
+        field_info::by_path::<EtcdCluster>(),
         field_info::by_path::<EtcdMember>(),
         field_info::by_path::<EtcdBackup>(),
         field_info::by_path::<EtcdBackupSchedule>(),
-        field_info::by_path::<AnyRestore>(),
+        field_info::by_path::<EtcdRestore>(),
     ]
 }
 

@@ -8,4 +8,5 @@ pub mod repair;
 pub mod services;
 pub mod settings;
 pub mod storage;
+pub mod takeover;
 pub mod tls;

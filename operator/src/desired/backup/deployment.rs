@@ -10,9 +10,10 @@ use kube::{Resource, ResourceExt};
 
 use super::worker::{self, BackupCommand};
 use super::{job, origin};
-use crate::crd::schedule::{EtcdBackupSchedule, Recorder};
+use crate::crd::label;
+use crate::crd::schedule::Recorder;
 use crate::crd::store::Worker;
-use crate::crd::{EtcdCluster, EtcdMember, label};
+use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster, EtcdMember};
 use crate::desired::name;
 use crate::desired::pod::probe;
 

@@ -6,11 +6,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
 use crate::crd::bootstrap::{Bootstrap, Origin};
-use crate::crd::cluster::EtcdClusterSpec;
+use crate::crd::label;
 use crate::crd::pod::PodTemplate;
-use crate::crd::schedule::EtcdBackupSchedule;
 use crate::crd::storage::{Policy, Reclaim, Storage};
-use crate::crd::{EtcdCluster, label};
+use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster, EtcdClusterSpec};
 use crate::desired::volume;
 use crate::digest;
 
@@ -73,6 +72,8 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
         maintenance: Default::default(),
         recovery: None,
         paused: false,
+        policy: None,
+        takeover: None,
     };
     EtcdCluster { metadata, spec, status: None }
 }

@@ -12,11 +12,12 @@ use super::fetch;
 use super::origin::{BootstrapSource, RestoreSource};
 use super::worker::{self, BackupCommand};
 use crate::crd::auth::ROOT;
-use crate::crd::backup::{Compression, EtcdBackup};
+use crate::crd::backup::Compression;
+use crate::crd::label;
 use crate::crd::schedule::Retention;
 use crate::crd::store::Worker;
-use crate::crd::undo::{AnyRestore, ExpiredLeases, LiveLeases, Newer, Undo};
-use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
+use crate::crd::undo::{ExpiredLeases, LiveLeases, Newer, Undo};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore};
 use crate::desired::auth::RootAccess;
 use crate::desired::{member, name, pod};
 
@@ -180,7 +181,7 @@ const LISTED_KEYS: usize = 1000;
 
 /// Returns the Job that shows or writes the differences between a prefix and its last good state.
 pub fn undo(
-    restore: &AnyRestore,
+    restore: &EtcdRestore,
     spec: &Undo,
     stage: UndoStage,
     mut source: RestoreSource,

@@ -6,10 +6,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 
 use super::worker::{self, BackupCommand};
-use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
+use crate::crd::backup::Phase;
 use crate::crd::bootstrap::{Migrate, Origin};
 use crate::crd::store::{Encryption, Store, Worker};
-use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupStatus, EtcdCluster, EtcdMember, EtcdRestore};
 use crate::desired::auth::RootAccess;
 use crate::desired::pod::{DATA_MOUNT, cluster_state_env};
 

@@ -9,8 +9,8 @@ use quorate_format::etcd_error::EtcdError;
 use rustls::ClientConfig;
 
 use super::auth::{Plaintext, read_password};
-use crate::crd::EtcdCluster;
 use crate::crd::auth::{PASSWORD, ROOT};
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::auth::{NEXT_PASSWORD, is_managed, is_plaintext};
 use crate::desired::name;
 use crate::etcd_client::{Client, Error, MemberEndpoint, Token};

@@ -1,15 +1,14 @@
-//! Finds out which server each member runs. Only clusters with the annotation [`label::TAKEOVER_FROM`] are probed.
+//! Finds out which server each member runs. Only clusters with a takeover are probed.
 
 use futures::future::join_all;
-use kube::ResourceExt;
 
 use super::etcd::{EtcdState, Server};
 use super::probe::Connections;
-use crate::crd::{EtcdCluster, label};
+use crate::crd::v1alpha1::EtcdCluster;
 
 /// Sets `server` in the status of each member that responds.
 pub async fn probe(cluster: &EtcdCluster, etcd: &mut EtcdState, connections: &Connections) {
-    if !cluster.annotations().contains_key(label::TAKEOVER_FROM) {
+    if cluster.takeover().is_none() {
         return;
     }
     let statuses = match etcd {

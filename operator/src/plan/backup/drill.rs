@@ -7,10 +7,9 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 
-use crate::crd::EtcdCluster;
-use crate::crd::backup::{self, EtcdBackup};
+use crate::crd::backup;
 use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
-use crate::crd::schedule::EtcdBackupSchedule;
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
 use crate::desired::backup::drill;
 
 /// A running drill is polled, because changes to its temporary cluster don't trigger a reconcile of the schedule.

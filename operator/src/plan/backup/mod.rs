@@ -9,11 +9,12 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use serde_json::Value;
+use quorate_backup_report::Report;
+use serde::Deserialize;
 
 use super::readiness::{self, Readiness};
-use crate::crd::EtcdBackupSchedule;
-use crate::crd::backup::{COMPLETE, Catalogue, DELETED, DeletionPolicy, EtcdBackup, EtcdBackupStatus, Phase};
+use crate::crd::backup::{COMPLETE, Catalogue, DELETED, DeletionPolicy, Phase};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdBackupStatus};
 use crate::desired::backup::{job, worker};
 use crate::desired::quantity;
 use crate::observe::job::{Failure, JobOutcome};
@@ -114,7 +115,7 @@ pub fn next(observed: &ObservedBackup<'_>) -> BackupDecision {
             decision.status.failed_tries = *failed;
             decision
         }
-        (JobOutcome::Succeeded(report), _) => complete(observed, status, report.as_ref()),
+        (JobOutcome::Succeeded(_), _) => complete(observed, status),
         (JobOutcome::Failed(Failure { reason, message, tries }), _) => {
             let mut decision = set_phase(observed, status, Phase::Failed, reason, message.clone());
             decision.status.failed_tries = *tries;
@@ -173,10 +174,9 @@ fn parse_utc(format: &str, text: &str) -> Option<Timestamp> {
 
 /// Returns whether the Job of `backup` has deleted the data of `other`.
 pub fn has_pruned(backup: &EtcdBackup, backup_job: &JobOutcome, other: &EtcdBackup) -> bool {
-    let JobOutcome::Succeeded(Some(report)) = backup_job else { return false };
-    let id = other.status.as_ref().and_then(|status| status.id.as_deref());
-    other.spec.store == backup.spec.store
-        && report["prunedIds"].as_array().into_iter().flatten().any(|pruned| id.is_some_and(|id| pruned == id))
+    let Some(report) = report(backup_job) else { return false };
+    let id = other.status.as_ref().and_then(|status| status.id.as_ref());
+    other.spec.store == backup.spec.store && id.is_some_and(|id| report.pruned_ids.contains(id))
 }
 
 /// Returns the status of a backup that a schedule's retention policy has pruned.
@@ -292,52 +292,41 @@ fn finalize(observed: &ObservedBackup<'_>, status: EtcdBackupStatus, is_protecte
     BackupDecision { action, status }
 }
 
-fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus, report: Option<&Value>) -> BackupDecision {
+fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> BackupDecision {
     let spec = &observed.backup.spec;
     let namespace = observed.backup.namespace().unwrap_or_default();
     let id = job::id(observed.backup);
     status.location = Some(worker::location(&spec.store, &namespace, &spec.cluster_name, &id));
-    let Some(reported) = report.map(|report| &report["backup"]) else {
+    let Some(Report { backup: Some(backup), catalogue, prune_message, .. }) = report(&observed.backup_job) else {
         let message =
             "the Job has completed, but its pod was deleted before the operator could read the details".to_owned();
         status.finished = Some(Time(observed.now));
         return set_phase(observed, status, Phase::Completed, "Completed", message);
     };
-    let number = |key: &str| reported[key].as_i64();
-    let time = |key: &str| reported[key].as_str().and_then(|time| time.parse::<Timestamp>().ok()).map(Time);
-    status.revision = number("revision");
-    status.keys = number("keys");
-    status.cluster_id = reported["clusterId"].as_str().map(str::to_owned);
-    status.sha256 = reported["sha256"].as_str().map(str::to_owned);
-    status.hash_kv = reported["hash"]["hash"].as_i64();
-    status.hash_compact_revision = reported["hash"]["compactRevision"].as_i64();
-    status.database_size = number("databaseBytes").map(quantity::format_bytes);
-    status.stored_size = number("storedBytes").map(quantity::format_bytes);
-    status.catalogue = report.and_then(catalogue);
-    status.finished = time("finished").or(Some(Time(observed.now)));
-    let seconds = |from: &Time, to: &Time| to.0.duration_since(from.0).as_secs();
-    status.duration_seconds =
-        status.started.as_ref().zip(status.finished.as_ref()).map(|(from, to)| seconds(from, to).max(0));
-    let revision = status.revision.unwrap_or_default();
-    let message = match report.and_then(|report| report["pruneTrouble"].as_str()) {
-        None => format!("all data up to revision {revision} is in the store, and was read back"),
-        Some(problem) => {
-            format!(
-                "all data up to revision {revision} is in the store, and was read back; old backups could not be \
-                 deleted: {problem}"
-            )
-        }
-    };
+    let size = |bytes: u64| quantity::format_bytes(bytes.try_into().unwrap_or(i64::MAX));
+    status.revision = Some(backup.revision);
+    status.keys = backup.keys.try_into().ok();
+    status.cluster_id = Some(backup.cluster_id);
+    status.sha256 = Some(backup.sha256);
+    status.hash_kv = Some(backup.hash.hash.into());
+    status.hash_compact_revision = Some(backup.hash.compact_revision);
+    status.database_size = Some(size(backup.database_bytes));
+    status.stored_size = Some(size(backup.stored_bytes));
+    status.catalogue = catalogue.map(|summary| Catalogue {
+        count: summary.count.try_into().unwrap_or(i64::MAX),
+        oldest: summary.oldest,
+        stored_size: size(summary.stored_bytes),
+    });
+    status.finished = Some(Time(backup.finished));
+    status.duration_seconds = status.started.as_ref().map(|at| backup.finished.duration_since(at.0).as_secs().max(0));
+    let problem = prune_message.map(|why| format!("; old backups could not be deleted: {why}")).unwrap_or_default();
+    let message = format!("all data up to revision {} is in the store, and was read back{problem}", backup.revision);
     set_phase(observed, status, Phase::Completed, "Completed", message)
 }
 
-fn catalogue(report: &Value) -> Option<Catalogue> {
-    let reported = &report["catalogue"];
-    Some(Catalogue {
-        count: reported["count"].as_i64()?,
-        oldest: reported["oldest"].as_str()?.to_owned(),
-        stored_size: quantity::format_bytes(reported["storedBytes"].as_i64()?),
-    })
+fn report(backup_job: &JobOutcome) -> Option<Report> {
+    let JobOutcome::Succeeded(Some(report)) = backup_job else { return None };
+    Report::deserialize(report).ok()
 }
 
 fn set_phase(
@@ -363,7 +352,7 @@ fn set_phase(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::plan::readiness::tests::kstatus;
@@ -405,8 +394,10 @@ mod tests {
         let started = decide(&new, |_| {});
         assert_eq!((started.action, started.status.phase), (BackupAction::StartBackup, Some(Phase::Running)));
         assert_eq!(started.status.id.as_deref(), Some("20261128T050000Z-4f3a9c1e"));
-        let report = json!({"backup": {"revision": 7, "clusterId": "c1", "keys": 6, "databaseBytes": 20480, "storedBytes": 900,
-        "sha256": "ab", "hash": {"hash": 5}, "finished": "2026-11-28T05:00:12Z"}});
+        let time = "2026-11-28T05:00:12Z";
+        let report = json!({"backup": {"id": "b", "clusterId": "c1", "revision": 7, "compactRevision": -1, "keys": 6,
+            "databaseBytes": 20480, "storedBytes": 900, "sha256": "ab", "etcdVersion": "3.7.3", "started": time,
+            "taken": time, "finished": time, "hash": {"hash": 5, "revision": 7, "compactRevision": -1}}});
         let running = backup(json!({"status": started.status}));
         let completed =
             decide(&running, |observed| observed.backup_job = JobOutcome::Succeeded(Some(report.clone()))).status;

@@ -8,12 +8,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt;
 
 use super::{is_stuck, time_of};
-use crate::crd::backup::{self, EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
+use crate::crd::backup;
 use crate::crd::label;
 use crate::crd::rehearsal::{REHEARSED, RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::{
-    BACKED_UP, ConcurrencyPolicy, EtcdBackupSchedule, EtcdBackupScheduleStatus, Failure, Gap, Phase, RECORDING,
-    RecorderPhase, RecorderStatus, SCHEDULED, Success,
+    BACKED_UP, ConcurrencyPolicy, Failure, Gap, Phase, RECORDING, RecorderPhase, RecorderStatus, SCHEDULED, Success,
+};
+use crate::crd::v1alpha1::{
+    EtcdBackup, EtcdBackupSchedule, EtcdBackupScheduleStatus, EtcdBackupSpec, EtcdBackupStatus,
 };
 use crate::observe::follower::RecorderReport;
 use crate::plan::cron;

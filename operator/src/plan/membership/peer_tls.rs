@@ -4,10 +4,10 @@
 use kube::ResourceExt;
 
 use super::{quorum_rules, scale_down};
-use crate::crd::EtcdMember;
 use crate::crd::condition::Reason;
 use crate::crd::status::Phase;
 use crate::crd::tls::Mode;
+use crate::crd::v1alpha1::EtcdMember;
 use crate::desired::name;
 use crate::observe::{ClusterView, Member, World, pod};
 use crate::plan::step::{Decision, Step, Summary};

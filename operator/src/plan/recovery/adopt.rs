@@ -6,8 +6,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
+use crate::crd::label;
 use crate::crd::tls::Mode;
-use crate::crd::{EtcdCluster, EtcdMember, label};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 use crate::desired::member::{self, belongs_to};
 use crate::desired::name;
 use crate::observe::saved::SavedState;

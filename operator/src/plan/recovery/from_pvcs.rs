@@ -152,7 +152,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use crate::crd::label;
-    use crate::crd::status::{EtcdClusterStatus, Phase};
+    use crate::crd::status::Phase;
+    use crate::crd::v1alpha1::EtcdClusterStatus;
     use crate::observe::{EndpointStatus, EtcdState, ProbeFailure, World};
     use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};

@@ -1,9 +1,9 @@
 //! Live migration from another etcd cluster. A mirror copies writes from the source cluster until the user sets
 //! `spec.cutOver`.
 
-use crate::crd::EtcdCluster;
 use crate::crd::condition::Reason;
 use crate::crd::status::{MigrationPhase, MigrationStatus, Phase};
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::observe::{ClusterView, World};
 use crate::plan::step::{Decision, Step, Summary};
 

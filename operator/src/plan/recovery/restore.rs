@@ -135,9 +135,10 @@ mod tests {
 
     use crate::crd::condition::{self, Reason};
     use crate::crd::label;
-    use crate::crd::restore::{self, EtcdRestore};
+    use crate::crd::restore;
     use crate::crd::status::Phase;
     use crate::crd::storage::Policy;
+    use crate::crd::v1alpha1::EtcdRestore;
     use crate::desired::backup::origin::{BootstrapSource, MissingSource};
     use crate::desired::{self, name, volume};
     use crate::observe::job::JobOutcome;

@@ -3,12 +3,13 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::{Resource, ResourceExt};
+use kube::ResourceExt;
 
 use crate::crd::bootstrap::Origin;
-use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase, RESTORED};
+use crate::crd::restore::{Phase, RESTORED};
+use crate::crd::status;
 use crate::crd::storage::{Medium, Policy};
-use crate::crd::{EtcdCluster, status};
+use crate::crd::v1alpha1::{EtcdCluster, EtcdRestore, EtcdRestoreStatus};
 use crate::desired::backup::origin::MissingSource;
 use crate::observe::job::{Failure, JobOutcome};
 use crate::observe::{Member, pod};
@@ -96,12 +97,11 @@ pub fn next(observed: &ObservedRestore<'_>) -> RestoreDecision {
 /// If a tool such as Velero recreated this EtcdRestore, `saved` is the status of the original resource. The recreated
 /// restore runs only if the original never started.
 pub fn final_status(
-    restore: &impl Resource,
-    own: Option<EtcdRestoreStatus>,
+    restore: &EtcdRestore,
     saved: Option<EtcdRestoreStatus>,
     now: Timestamp,
 ) -> Option<EtcdRestoreStatus> {
-    let own = own.filter(|status| status.phase.is_some());
+    let own = restore.status.clone().filter(|status| status.phase.is_some());
     let is_own = own.is_some();
     let status = own.or(saved)?;
     match status.phase? {
@@ -115,7 +115,7 @@ pub fn final_status(
 }
 
 /// Keeps the result of a finished restore, but updates `observedGeneration`, because some spec fields are mutable.
-fn keep_result(restore: &impl Resource, status: EtcdRestoreStatus, now: Timestamp) -> EtcdRestoreStatus {
+fn keep_result(restore: &EtcdRestore, status: EtcdRestoreStatus, now: Timestamp) -> EtcdRestoreStatus {
     let Some(phase) = status.phase else { return status };
     let restored = status.conditions.iter().find(|condition| condition.type_ == RESTORED);
     let reason = restored.map_or_else(|| format!("{phase:?}"), |restored| restored.reason.clone());
@@ -162,14 +162,14 @@ fn check_preconditions(observed: &ObservedRestore<'_>) -> Result<(), Blocker> {
 
 /// Returns the cluster and its id.
 pub(super) fn find_cluster<'a>(
-    restore: &impl Resource,
+    restore: &EtcdRestore,
     name: &str,
     cluster: Option<&'a EtcdCluster>,
     now: Timestamp,
 ) -> Result<(&'a EtcdCluster, String), Blocker> {
     let Some(cluster) = cluster else {
         let unavailable = MissingSource::not_found(format!("there is no EtcdCluster {name} in this namespace"));
-        if !unavailable.is_final(restore.meta().creation_timestamp.as_ref(), now) {
+        if !unavailable.is_final(restore.metadata.creation_timestamp.as_ref(), now) {
             return Err(Blocker::pending("ClusterMissing", unavailable.why));
         }
         let message = format!(
@@ -233,12 +233,12 @@ pub(super) fn check_idle(other: Option<&str>, cluster: &EtcdCluster) -> Result<(
 }
 
 pub(super) fn check_backup(
-    restore: &impl Resource,
+    restore: &EtcdRestore,
     missing: Option<&MissingSource>,
     now: Timestamp,
 ) -> Result<(), Blocker> {
     let Some(unavailable) = missing else { return Ok(()) };
-    if !unavailable.is_final(restore.meta().creation_timestamp.as_ref(), now) {
+    if !unavailable.is_final(restore.metadata.creation_timestamp.as_ref(), now) {
         return Err(Blocker::pending("BackupMissing", unavailable.why.clone()));
     }
     let message = format!(
@@ -343,7 +343,8 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
                 "; no volume of the old members is left, because their PVCs were deleted".to_owned()
             }
         };
-        let message = format!("the cluster has the backup's data{kept}{}", pitr_auth_warning(&spec.origin));
+        let warning = spec.origin.as_ref().map(pitr_auth_warning).unwrap_or_default();
+        let message = format!("the cluster has the backup's data{kept}{warning}");
         return RestoreDecision { fetch, ..set_phase(observed, before, Phase::Completed, "Completed", message) };
     }
     // The PVC with the fetched backup was deleted: roll back to the old members, and fetch the backup again.
@@ -386,7 +387,7 @@ fn set_phase(
 }
 
 pub(super) fn build_status(
-    restore: &impl Resource,
+    restore: &EtcdRestore,
     mut status: EtcdRestoreStatus,
     now: Timestamp,
     phase: Phase,
@@ -397,7 +398,7 @@ pub(super) fn build_status(
         Phase::Failed => Readiness::Stalled,
         Phase::Pending | Phase::Checking | Phase::Restoring => Readiness::InProgress,
     };
-    let (before, generation) = (std::mem::take(&mut status.conditions), restore.meta().generation);
+    let (before, generation) = (std::mem::take(&mut status.conditions), restore.metadata.generation);
     status.conditions =
         readiness::one_shot_conditions(&before, RESTORED, readiness, (reason, &message), generation, now);
     status.observed_generation = generation;
@@ -406,9 +407,9 @@ pub(super) fn build_status(
     status
 }
 
-/// Returns whether the restore has started to change its cluster and hasn't finished.
+/// Returns whether a full restore has started to change its cluster and hasn't finished.
 pub fn is_in_progress(restore: &EtcdRestore) -> bool {
-    restore.status.as_ref().is_some_and(|status| status.phase == Some(Phase::Restoring))
+    restore.is_full() && restore.status.as_ref().is_some_and(|status| status.phase == Some(Phase::Restoring))
 }
 
 /// Returns whether `one` is older than `other`. The oldest waiting EtcdRestore goes first.
@@ -611,10 +612,10 @@ mod tests {
         let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup", "metadata": {"name": "b", "uid": "u"},
         "spec": {"clusterName": "other", "store": {"s3": {"bucket": "c"}}},
         "status": {"phase": "Completed", "id": "i", "finished": "2026-11-28T05:00:10Z", "keys": 5}});
-        let backup: crate::crd::EtcdBackup = serde_json::from_value(object).unwrap();
+        let backup: crate::crd::v1alpha1::EtcdBackup = serde_json::from_value(object).unwrap();
         let provided = restore_with(json!({}), json!({"source": origin::save_backup(&backup).unwrap()}));
-        let source_of = |backup: &crate::crd::EtcdBackup| {
-            RestoreSource::from_origin(&provided.spec.origin, &running, Some(backup)).unwrap()
+        let source_of = |backup: &crate::crd::v1alpha1::EtcdBackup| {
+            RestoreSource::from_origin(provided.spec.origin.as_ref().unwrap(), &running, Some(backup)).unwrap()
         };
         assert_eq!(source_of(&origin::saved_backup(&provided).unwrap()), source_of(&backup));
     }
@@ -706,13 +707,7 @@ mod tests {
     fn restore_resource_from_kubernetes_backup_never_reruns() {
         let phase = |own: Value, saved: Value| {
             let restore = restore_with(json!({"confirm": "c1"}), own);
-            final_status(
-                &restore,
-                restore.status.clone(),
-                serde_json::from_value(saved).unwrap(),
-                Timestamp::UNIX_EPOCH,
-            )?
-            .phase
+            final_status(&restore, serde_json::from_value(saved).unwrap(), Timestamp::UNIX_EPOCH)?.phase
         };
         assert_eq!(phase(json!({}), json!({"phase": "Completed"})), Some(Phase::Completed));
         assert_eq!(phase(json!({}), json!({"phase": "Restoring"})), Some(Phase::Failed));

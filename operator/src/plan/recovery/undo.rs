@@ -7,16 +7,16 @@ use kube::ResourceExt;
 use serde_json::Value;
 
 use super::restore_request::{self, Blocker};
-use crate::crd::EtcdCluster;
 use crate::crd::restore::Phase;
-use crate::crd::undo::{AnyRestore, AnyRestoreStatus, Differences};
+use crate::crd::undo::Differences;
+use crate::crd::v1alpha1::{EtcdCluster, EtcdRestore, EtcdRestoreStatus};
 use crate::desired::backup::job::UndoStage;
 use crate::desired::backup::origin::MissingSource;
 use crate::observe::job::{Failure, JobOutcome};
 use crate::plan::backup::JOB_REFUSED;
 
 pub struct ObservedUndo<'a> {
-    pub restore: &'a AnyRestore,
+    pub restore: &'a EtcdRestore,
     pub cluster: Option<&'a EtcdCluster>,
     /// Name of a full restore of this cluster that is in progress.
     pub other: Option<String>,
@@ -31,20 +31,13 @@ pub struct ObservedUndo<'a> {
 pub struct UndoDecision {
     /// Whether to create the Job of the current [`stage`].
     pub starts_job: bool,
-    pub status: AnyRestoreStatus,
+    pub status: EtcdRestoreStatus,
 }
 
 /// Returns the current stage. The write never starts before the differences are in the status.
-pub fn stage(restore: &AnyRestore) -> UndoStage {
+pub fn stage(restore: &EtcdRestore) -> UndoStage {
     let has_differences = restore.status.as_ref().is_some_and(|status| status.undo.is_some());
     if has_differences { UndoStage::Write } else { UndoStage::Preview }
-}
-
-/// Returns the final status if the undo must not run any further. See [`restore_request::final_status`].
-pub fn final_status(restore: &AnyRestore, saved: Option<AnyRestoreStatus>, now: Timestamp) -> Option<AnyRestoreStatus> {
-    let (own, saved) = (restore.status.clone().unwrap_or_default(), saved.unwrap_or_default());
-    let progress = restore_request::final_status(restore, Some(own.progress), Some(saved.progress), now)?;
-    Some(AnyRestoreStatus { progress, undo: own.undo.or(saved.undo) })
 }
 
 /// Advances an unfinished undo.
@@ -59,7 +52,7 @@ pub fn next(observed: &ObservedUndo<'_>) -> UndoDecision {
     let mut starts_job = false;
     let (phase, reason, message) = match (&observed.job, stage) {
         // Writing again, perhaps days later, could overwrite changes that nobody has reviewed.
-        (JobOutcome::Absent, _) if status.progress.phase == Some(Phase::Restoring) => {
+        (JobOutcome::Absent, _) if status.phase == Some(Phase::Restoring) => {
             (Phase::Failed, "ResultUnknown", failed(&format!("Job {job} was deleted")))
         }
         (JobOutcome::Absent, _) => match check_preconditions(observed, status.undo.as_ref()) {
@@ -72,7 +65,7 @@ pub fn next(observed: &ObservedUndo<'_>) -> UndoDecision {
         (JobOutcome::Running { problem, .. }, _) => {
             let problem = problem.as_ref().map(|problem| format!(" ({problem})")).unwrap_or_default();
             if stage == UndoStage::Write {
-                status.progress.started.get_or_insert(now);
+                status.started.get_or_insert(now);
                 (Phase::Restoring, "Restoring", format!("Job {job} writes the keys, and the cluster serves{problem}"))
             } else {
                 (Phase::Checking, "Checking", format!("Job {job} compares the prefix with the backup{problem}"))
@@ -87,20 +80,22 @@ pub fn next(observed: &ObservedUndo<'_>) -> UndoDecision {
         }
         (JobOutcome::Succeeded(report), UndoStage::Write) => {
             status.undo = differences(report.as_ref());
-            status.progress.finished = Some(now);
+            status.finished = Some(now);
             let result = status.undo.as_ref().map_or_else(|| format!("the report of Job {job} is gone"), summary);
             (Phase::Completed, "Completed", format!("the undo is complete: {result}"))
         }
         (JobOutcome::Failed(Failure { reason, message, .. }), _) => (Phase::Failed, reason.as_str(), failed(message)),
     };
-    UndoDecision { starts_job, status: with_phase(observed, status, phase, (reason, message)) }
+    let status = restore_request::build_status(observed.restore, status, observed.now, phase, (reason, message));
+    UndoDecision { starts_job, status }
 }
 
 /// Returns the status of an undo whose Job the API server has rejected. Retrying can't fix an invalid Job.
-pub fn refused(observed: &ObservedUndo<'_>, is_invalid: bool, error: &str) -> AnyRestoreStatus {
+pub fn refused(observed: &ObservedUndo<'_>, is_invalid: bool, error: &str) -> EtcdRestoreStatus {
     let phase = if is_invalid { Phase::Failed } else { Phase::Pending };
     let message = format!("nothing was written, because Kubernetes refuses the Job: {error}");
-    with_phase(observed, observed.restore.status.clone().unwrap_or_default(), phase, (JOB_REFUSED, message))
+    let status = observed.restore.status.clone().unwrap_or_default();
+    restore_request::build_status(observed.restore, status, observed.now, phase, (JOB_REFUSED, message))
 }
 
 fn check_preconditions(observed: &ObservedUndo<'_>, found: Option<&Differences>) -> Result<(), Blocker> {
@@ -133,29 +128,20 @@ fn summary(Differences { recreated, reverted, deleted, newer, added, expired, le
     )
 }
 
-fn with_phase(
-    observed: &ObservedUndo<'_>,
-    status: AnyRestoreStatus,
-    phase: Phase,
-    why: (&str, String),
-) -> AnyRestoreStatus {
-    let progress = restore_request::build_status(observed.restore, status.progress, observed.now, phase, why);
-    AnyRestoreStatus { progress, undo: status.undo }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
+    use super::restore_request::final_status;
     use super::*;
     use crate::plan::fixture::Sim;
 
     const RUNNING: JobOutcome = JobOutcome::Running { failed: 0, problem: None };
 
-    fn restore(confirm: Option<&str>) -> AnyRestore {
+    fn restore(confirm: Option<&str>) -> EtcdRestore {
         let undo = json!({"prefix": "app/", "origin": {"backupName": "b"}});
         let spec = json!({"clusterName": "a", "undo": undo, "confirmUndo": confirm});
-        AnyRestore::new("r", serde_json::from_value(spec).unwrap())
+        EtcdRestore::new("r", serde_json::from_value(spec).unwrap())
     }
 
     fn succeeded(recreated: i64) -> JobOutcome {
@@ -163,11 +149,11 @@ mod tests {
     }
 
     /// Updates the status. Returns its phase, and the Job to start.
-    fn advance(restore: &mut AnyRestore, job: JobOutcome, other: Option<&str>) -> (Phase, Option<UndoStage>) {
+    fn advance(restore: &mut EtcdRestore, job: JobOutcome, other: Option<&str>) -> (Phase, Option<UndoStage>) {
         let Sim { cluster, now, .. } = Sim::converged(1);
         let other = other.map(str::to_owned);
         let decision = next(&ObservedUndo { restore, cluster: Some(&cluster), other, missing: None, job, now });
-        let result = (decision.status.progress.phase.unwrap(), decision.starts_job.then_some(stage(restore)));
+        let result = (decision.status.phase.unwrap(), decision.starts_job.then_some(stage(restore)));
         restore.status = Some(decision.status);
         result
     }
@@ -202,7 +188,7 @@ mod tests {
         advance(&mut writing, RUNNING, None);
         assert_eq!(final_status(&writing, None, Timestamp::UNIX_EPOCH), None);
         let recreated = final_status(&restore(Some("c1")), writing.status.clone(), Timestamp::UNIX_EPOCH);
-        assert_eq!(recreated.unwrap().progress.phase, Some(Phase::Failed));
+        assert_eq!(recreated.unwrap().phase, Some(Phase::Failed));
         assert_eq!(advance(&mut writing, JobOutcome::Absent, None), (Phase::Failed, None));
     }
 

@@ -9,8 +9,8 @@ use std::ops::Deref;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 
-use crate::crd::EtcdCluster;
 use crate::crd::maintenance::{UpdatePhase, UpdateStatus};
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::observe::fleet::Fleet;
 
 /// Time after which an update counts as failed.
@@ -106,7 +106,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::crd::status::EtcdClusterStatus;
+    use crate::crd::v1alpha1::EtcdClusterStatus;
 
     fn noon() -> Timestamp {
         "2026-11-28T12:00:00Z".parse().unwrap()

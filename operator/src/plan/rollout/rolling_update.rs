@@ -7,7 +7,8 @@
 use super::{canary, update};
 use crate::crd::condition::{self, Reason};
 use crate::crd::member::Leaves;
-use crate::crd::status::{EtcdClusterStatus, Phase};
+use crate::crd::status::Phase;
+use crate::crd::v1alpha1::EtcdClusterStatus;
 use crate::observe::{ClusterView, Member, MemberEntry, World, pod};
 use crate::plan::membership::replace::delete_pod;
 use crate::plan::membership::{peer_tls, pods, quorum_rules, scale_down};

@@ -1,8 +1,8 @@
 //! Moves a cluster from etcd's image to Quorate's and back, and finalizes the takeover on request.
 //!
 //! Both directions are ordinary rolling updates. Quorate converts etcd's data directory when it starts, and an init
-//! container converts it back. An image's name doesn't reveal its server, so [`TAKEOVER_FROM`] names etcd's
-//! repository. A cluster without that annotation has no stage.
+//! container converts it back. An image's name doesn't reveal its server, so `spec.takeover.from` names etcd's
+//! repository. A cluster with neither that field nor its annotation has no stage.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
@@ -44,7 +44,7 @@ impl Stage {
 
     /// Returns the current stage. If too few members respond, it follows from the previous one.
     fn of(world: &World) -> Option<Self> {
-        annotation(world, TAKEOVER_FROM)?;
+        world.cluster.takeover()?;
         let on_etcd = statuses(world).filter(|status| status.server == Some(Server::Etcd)).count();
         let on_quorate = reports(world).count();
         let is_reported = |stage| reports(world).any(|(_, report)| report.stage() == stage);
@@ -100,10 +100,9 @@ fn check_start(world: &World) -> Result<(), String> {
 }
 
 fn check_return(world: &World, image: &str) -> Result<(), String> {
-    if is_etcd(world, revert_image(world)) {
-        return Err(format!(
-            "set the annotation {TAKEOVER_REVERT_IMAGE} to an image of Quorate, which converts the data for etcd"
-        ));
+    if is_etcd(world, &revert_image(world)) {
+        let setting = setting(world, "revertImage", TAKEOVER_REVERT_IMAGE);
+        return Err(format!("set {setting} to an image of Quorate, which converts the data for etcd"));
     }
     match (version::target_version(world, image), etcd_version(world)) {
         (None, _) => Err(format!("set spec.version to the etcd version in {image}: the data is converted for it")),
@@ -120,17 +119,17 @@ fn check_return(world: &World, image: &str) -> Result<(), String> {
 
 /// Returns the conversion that must run before the member starts with `image`. It is idempotent, so it runs whenever
 /// the data directory may have Quorate's format.
-pub fn revert<'a>(world: &'a World, member: &Member, image: &str) -> Option<Revert<'a>> {
+pub fn revert(world: &World, member: &Member, image: &str) -> Option<Revert> {
     if !is_etcd(world, image) || pods::may_start_empty(member) || Stage::of(world) == Some(Stage::Etcd) {
         return None;
     }
     let release = etcd_version(world).or_else(|| version::target_version(world, image))?.release();
-    Some(Revert { image: revert_image(world), release }).filter(|revert| !is_etcd(world, revert.image))
+    Some(Revert { image: revert_image(world), release }).filter(|revert| !is_etcd(world, &revert.image))
 }
 
 /// Finalizes the takeover of an otherwise converged cluster if the resource requests it, or reports why it can't.
 pub fn next(world: &World) -> Option<Decision> {
-    if let Some(error) = annotation_error(world) {
+    if let Some(error) = annotation_error(world).or_else(|| repository_error(world)) {
         return Some(Summary::new(Phase::Invalid, Reason::InvalidSpec, error).waiting());
     }
     if !wants_finalize(world) || Stage::of(world) != Some(Stage::Ready) {
@@ -148,19 +147,29 @@ pub fn next(world: &World) -> Option<Decision> {
     })
 }
 
+/// Checks the annotations, if they apply. Unlike `spec.takeover`, they have no schema.
 fn annotation_error(world: &World) -> Option<String> {
-    if let Some(value) = annotation(world, TAKEOVER_FINALIZE).filter(|value| !matches!(*value, "true" | "false")) {
-        return Some(format!("set the annotation {TAKEOVER_FINALIZE} to \"true\" or \"false\", not {value:?}"));
+    if world.cluster.spec.takeover.is_some() {
+        return None;
     }
-    let remedy = |why: &str| format!("set the annotation {TAKEOVER_FROM} to the repository of etcd's image: {why}");
-    if annotation(world, TAKEOVER_FROM).is_none() {
-        return wants_finalize(world).then(|| remedy(&format!("{TAKEOVER_FINALIZE} needs it")));
+    match world.cluster.annotations().get(TAKEOVER_FINALIZE)?.as_str() {
+        "true" if world.cluster.takeover().is_none() => Some(format!(
+            "set the annotation {TAKEOVER_FROM} to the repository of etcd's image: {TAKEOVER_FINALIZE} needs it"
+        )),
+        "true" | "false" => None,
+        value => Some(format!("set the annotation {TAKEOVER_FINALIZE} to \"true\" or \"false\", not {value:?}")),
     }
+}
+
+/// Reports a member that runs another server than its image's repository implies.
+fn repository_error(world: &World) -> Option<String> {
+    let setting = setting(world, "from", TAKEOVER_FROM);
     statuses(world).find_map(|status| {
         let image = image_of(world.members.iter().find(|member| member.name() == status.member)?)?;
         let runs_etcd = *status.server.as_ref()? == Server::Etcd;
         let server = if runs_etcd { "etcd" } else { "Quorate" };
-        (runs_etcd != is_etcd(world, &image)).then(|| remedy(&format!("{image} runs {server}")))
+        (runs_etcd != is_etcd(world, &image))
+            .then(|| format!("set {setting} to the repository of etcd's image: {image} runs {server}"))
     })
 }
 
@@ -192,27 +201,33 @@ fn describe(world: &World, stage: Stage) -> String {
         (Stage::Etcd | Stage::Mixed, false) => "waiting until all serve with Quorate's image".to_owned(),
         (Stage::Ready, false) if wants_finalize(world) => "the operator finalizes once no change is pending".to_owned(),
         (Stage::Ready, false) => format!(
-            "to go back, set spec.image to etcd's; to finalize, set the annotation {TAKEOVER_FINALIZE} to \"true\"{}",
+            "to go back, set spec.image to etcd's; to finalize, set {} to {}{}",
+            setting(world, "finalize", TAKEOVER_FINALIZE),
+            if world.cluster.spec.takeover.is_some() { "true" } else { "\"true\"" },
             if is_single(world) { ". Adding a member finalizes too" } else { "" }
         ),
     };
     format!("{} of {} members run Quorate; {next}", reports(world).count(), world.members.len())
 }
 
-fn annotation<'a>(world: &'a World, key: &str) -> Option<&'a str> {
-    world.cluster.annotations().get(key).map(String::as_str)
+/// Names a setting for a message, in the form that this cluster uses.
+fn setting(world: &World, field: &str, annotation: &str) -> String {
+    match world.cluster.spec.takeover {
+        Some(_) => format!("spec.takeover.{field}"),
+        None => format!("the annotation {annotation}"),
+    }
 }
 
 fn wants_finalize(world: &World) -> bool {
-    annotation(world, TAKEOVER_FINALIZE) == Some("true")
+    world.cluster.takeover().is_some_and(|takeover| takeover.finalize)
 }
 
-fn revert_image(world: &World) -> &str {
-    annotation(world, TAKEOVER_REVERT_IMAGE).unwrap_or(&world.default_image)
+fn revert_image(world: &World) -> String {
+    world.cluster.takeover().and_then(|takeover| takeover.revert_image).unwrap_or_else(|| world.default_image.clone())
 }
 
 fn is_etcd(world: &World, image: &str) -> bool {
-    annotation(world, TAKEOVER_FROM).is_some_and(|from| split_image(from).0 == split_image(image).0)
+    world.cluster.takeover().is_some_and(|takeover| split_image(&takeover.from).0 == split_image(image).0)
 }
 
 fn is_single(world: &World) -> bool {
@@ -254,6 +269,7 @@ mod tests {
     use quorate_proto::takeover::Comparison;
 
     use super::*;
+    use crate::crd::spec::takeover::Takeover;
     use crate::crd::storage::Medium;
     use crate::plan::fixture::guards::*;
     use crate::plan::fixture::takeover::{ETCD_REPOSITORY, ETCD_VERSION};
@@ -278,6 +294,10 @@ mod tests {
 
     fn annotate(sim: &mut Sim, key: &str, value: &str) {
         sim.cluster.annotations_mut().insert(key.to_owned(), value.to_owned());
+    }
+
+    fn declare(sim: &mut Sim) -> &mut Takeover {
+        sim.cluster.spec.takeover.insert(Takeover { from: ETCD_REPOSITORY.to_owned(), ..Takeover::default() })
     }
 
     fn use_etcd(sim: &mut Sim) {
@@ -417,6 +437,39 @@ mod tests {
         sim.takeover.comparison = Some(Comparison { differing_revision: 42, ..Comparison::default() });
         annotate(&mut sim, TAKEOVER_FINALIZE, "true");
         assert_refused(&mut sim, Reason::Corrupt, "since revision 42");
+    }
+
+    #[test]
+    fn spec_drives_takeover_without_annotations() {
+        let mut sim = Sim::new(3);
+        declare(&mut sim).revert_image = Some("mirror:v1".to_owned());
+        for _ in 0..2 {
+            use_etcd(&mut sim);
+            converge_to(&mut sim, Stage::Etcd);
+            assert!(reverts(&sim).iter().all(|revert| revert.starts_with("mirror:v1 ")));
+            use_quorate(&mut sim);
+            converge_to(&mut sim, Stage::Ready);
+        }
+        declare(&mut sim).finalize = true;
+        converge_to(&mut sim, Stage::Finalized);
+        use_etcd(&mut sim);
+        assert_refused(&mut sim, Reason::VersionRefused, "the takeover is finalized");
+    }
+
+    #[test]
+    fn spec_overrides_all_annotations_and_restarts_nothing() {
+        let mut sim = on_quorate(3);
+        declare(&mut sim);
+        for (key, value) in [(TAKEOVER_FINALIZE, "true"), (TAKEOVER_FINALIZE, "yes"), (TAKEOVER_FROM, "image")] {
+            annotate(&mut sim, key, value);
+            converge_to(&mut sim, Stage::Ready);
+            assert_eq!(sim.steps, []);
+        }
+        annotate(&mut sim, TAKEOVER_REVERT_IMAGE, ETCD_REPOSITORY);
+        use_etcd(&mut sim);
+        converge_to(&mut sim, Stage::Etcd);
+        declare(&mut sim).from = "typo".to_owned();
+        assert_refused(&mut sim, Reason::InvalidSpec, "set spec.takeover.from");
     }
 
     #[test]

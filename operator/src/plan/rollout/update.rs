@@ -4,14 +4,13 @@
 
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt;
 
 use super::canary::{self, is_updating};
 use super::{rolling_update, version, window};
 use crate::crd::condition::Reason;
 use crate::crd::maintenance::{UpdatePhase, UpdateStatus, Updates};
 use crate::crd::status::Phase;
-use crate::crd::{EtcdCluster, label};
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::{self, member};
 use crate::observe::{Member, World, pod};
 use crate::plan::membership::pods;
@@ -39,7 +38,7 @@ fn applied_image(cluster: &EtcdCluster) -> Option<&str> {
     // record can be stale after a temporary operator downgrade, because release 82d7c89 doesn't write it.
     let has_changed = status.observed_generation != cluster.metadata.generation;
     // Until a takeover can start, `status.image` is still etcd's, which must not become the default.
-    let is_takeover = cluster.annotations().contains_key(label::TAKEOVER_FROM);
+    let is_takeover = cluster.takeover().is_some();
     let recorded = status.update.as_ref().filter(|_| has_changed || is_takeover);
     recorded.map(|update| update.default_image.as_str()).or(status.image.as_deref())
 }
@@ -228,10 +227,11 @@ mod tests {
     use kube::ResourceExt;
     use serde_json::json;
 
+    use crate::crd::label;
     use crate::crd::maintenance::{UpdatePhase, UpdateStatus};
     use crate::crd::status::Phase;
     use crate::crd::storage::Medium;
-    use crate::crd::{EtcdCluster, label};
+    use crate::crd::v1alpha1::EtcdCluster;
     use crate::observe::pod;
     use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};

@@ -1,6 +1,7 @@
 //! The commands that delete backups.
 
 use jiff::Timestamp;
+use quorate_backup_report::Report;
 use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
@@ -46,7 +47,7 @@ impl Prune {
         let Self { access, cluster_id, retention } = self;
         let scope = cluster_id.as_deref().map_or(Scope::All, Scope::Cluster);
         let pruned = catalogue::prune(&*access.open()?, scope, retention, Timestamp::now()).await?;
-        pruned.failure.clone().map_or_else(|| Ok(report(&pruned)), Err)
+        pruned.failure.clone().map_or_else(|| Ok(json!(report(&pruned))), Err)
     }
 }
 
@@ -67,17 +68,18 @@ impl Delete {
 }
 
 /// Returns the report's fields about pruning. `prunedIds` has only as many IDs as fit; `pruned` counts all.
-pub(super) fn report(pruned: &PruneOutcome) -> Value {
-    let mut report = json!({"pruned": pruned.ids.len(), "pruneTrouble": null, "catalogue": pruned.remaining.summary()});
+pub(super) fn report(pruned: &PruneOutcome) -> Report {
     let mut bytes = 0;
     let fitting = pruned.ids.iter().take_while(|id| {
         bytes += id.len() + r#""","#.len();
         bytes <= IDS_BYTES_MAX
     });
-    if !pruned.ids.is_empty() {
-        report["prunedIds"] = fitting.map(String::as_str).collect();
+    Report {
+        pruned: Some(pruned.ids.len()),
+        pruned_ids: fitting.cloned().collect(),
+        catalogue: Some(pruned.remaining.summary()),
+        ..Report::default()
     }
-    report
 }
 
 #[cfg(test)]
@@ -86,9 +88,9 @@ mod tests {
 
     #[test]
     fn prune_report_counts_all_backups_but_truncates_id_list() {
-        assert!(report(&PruneOutcome::default()).get("prunedIds").is_none());
+        assert!(report(&PruneOutcome::default()).pruned_ids.is_empty());
         let ids = vec!["20261128T050000Z-4f3a9c1e".to_owned(); 1000];
         let report = report(&PruneOutcome { ids, ..PruneOutcome::default() });
-        assert_eq!((&report["pruned"], report["prunedIds"].as_array().unwrap().len()), (&json!(1000), 57));
+        assert_eq!((report.pruned, report.pruned_ids.len()), (Some(1000), 57));
     }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use jiff::Timestamp;
+use quorate_backup_report::Report;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -73,25 +74,25 @@ impl Take {
         // The backup is complete, even if pruning fails.
         let (mut report, prune_failure) = match stop.run_until_cancelled(pruning).await {
             Some(Ok(pruned)) => (prune::report(&pruned), pruned.failure),
-            Some(Err(error)) => (json!({}), Some(error.into())),
-            None => (json!({}), Some(Failure::stopped())),
+            Some(Err(error)) => (Report::default(), Some(error.into())),
+            None => (Report::default(), Some(Failure::stopped())),
         };
-        report["backup"] = manifest.report();
+        report.backup = Some(manifest.report());
         if let Some(Failure { error, message }) = prune_failure {
             tracing::warn!(error = message, "the backup is complete, but old data could not be deleted");
-            report["pruneError"] = json!(error);
-            report["pruneTrouble"] = json!(&message[..message.floor_char_boundary(prune::ERROR_BYTES_MAX)]);
+            report.prune_error = json!(error).as_str().map(str::to_owned);
+            report.prune_message = Some(message[..message.floor_char_boundary(prune::ERROR_BYTES_MAX)].to_owned());
         }
         match origin {
             Origin::Member => {}
             Origin::MemberWithoutLeader => {
-                report["warning"] = json!("the member had no leader, so the backup may lack the last writes");
+                report.warning = Some("the member had no leader, so the backup may lack the last writes".to_owned());
             }
             Origin::OtherRun => {
                 tracing::warn!(id, taken = %manifest.taken, "this backup exists already, so no new one was taken");
-                report["existed"] = json!(true);
+                report.existed = true;
             }
         }
-        Ok(report)
+        Ok(json!(report))
     }
 }

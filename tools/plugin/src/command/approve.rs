@@ -1,7 +1,7 @@
 //! `approve`: approves a pending update.
 
-use quorate_operator::crd::EtcdCluster;
 use quorate_operator::crd::maintenance::{UpdatePhase, Updates};
+use quorate_operator::crd::v1alpha1::EtcdCluster;
 use serde_json::json;
 
 use super::stdout;

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::api::ListParams;
 use quorate_operator::crd::backup::Phase;
-use quorate_operator::crd::{EtcdBackup, EtcdBackupSchedule};
+use quorate_operator::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule};
 use quorate_operator::plan::backup::schedule::new_backup;
 
 use super::follow::{self, Progress};

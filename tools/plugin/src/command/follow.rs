@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use quorate_operator::crd::EtcdCluster;
 use quorate_operator::crd::status::Phase;
+use quorate_operator::crd::v1alpha1::EtcdCluster;
 use tokio::time::Instant;
 
 use super::stdout;

@@ -1,8 +1,8 @@
 //! `hibernate` stops all members (scale to zero). `resume` starts them again.
 
 use kube::ResourceExt;
-use quorate_operator::crd::EtcdCluster;
 use quorate_operator::crd::status::Phase;
+use quorate_operator::crd::v1alpha1::EtcdCluster;
 use serde_json::json;
 
 use super::restart::ensure_not_paused;

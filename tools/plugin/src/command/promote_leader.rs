@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use quorate_operator::crd::status::{EtcdClusterStatus, MemberStatus, Role};
+use quorate_operator::crd::status::{MemberStatus, Role};
+use quorate_operator::crd::v1alpha1::EtcdClusterStatus;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -160,14 +161,15 @@ mod tests {
             ready,
             ..MemberStatus::default()
         };
-        let members = vec![
+        let mut status = EtcdClusterStatus::default();
+        status.members = vec![
             member("s-a", Some("8e9e05c52164694d"), Some(Role::Leader), true),
             member("s-b", Some("ff"), Some(Role::Follower), true),
             member("s-c", Some("3"), Some(Role::Learner), true),
             member("s-d", Some("4"), Some(Role::Follower), false),
             member("s-e", None, None, false),
         ];
-        EtcdClusterStatus { members, ..EtcdClusterStatus::default() }
+        status
     }
 
     #[test]

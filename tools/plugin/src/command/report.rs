@@ -6,9 +6,7 @@ use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::api::{Api, ListParams, LogParams};
 use kube::{Resource, ResourceExt};
 use quorate_format::secret;
-use quorate_operator::crd::policy::ClusterPolicy;
-use quorate_operator::crd::undo::AnyRestore;
-use quorate_operator::crd::{EtcdBackup, EtcdBackupSchedule};
+use quorate_operator::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdRestore};
 use quorate_operator::desired::pod::CONTAINER;
 use serde::Serialize;
 
@@ -34,13 +32,12 @@ pub async fn run(access: &KubeClient, name: &str, file: Option<PathBuf>) -> Resu
     sections.extend(logs_of_members(access, &found).await);
     sections.extend(logs_of_operator(access, name).await);
     sections.push(object(&found.cluster));
-    sections.extend(policy(access, name).await);
     sections.extend(found.members.iter().map(object));
     sections.extend(found.pods.iter().map(object));
     sections.extend(found.pvcs.iter().map(object));
     sections.extend(list::<EtcdBackupSchedule>(access, |one| one.spec.cluster_name == name).await);
     sections.extend(list::<EtcdBackup>(access, |one| one.spec.cluster_name == name).await);
-    sections.extend(list::<AnyRestore>(access, |one| one.spec.cluster_name == name).await);
+    sections.extend(list::<EtcdRestore>(access, |one| one.spec.cluster_name == name).await);
     std::fs::write(&file, secret::urls(&write(&sections))).map_err(Error::Output)?;
     stdout::line(&format!(
         "{} has the state of {name} and the last lines of all logs. Secrets are left out, but logs can name keys of \
@@ -68,15 +65,6 @@ fn object<K: Resource<DynamicType = ()> + Serialize>(object: &K) -> Section {
     let mut value = serde_json::to_value(object).unwrap_or_default();
     redact::object(&mut value);
     (title, format!("{value:#}"))
-}
-
-/// Renders the cluster's policy, which the type `EtcdCluster` lacks.
-async fn policy(access: &KubeClient, name: &str) -> Option<Section> {
-    let text = match access.api::<ClusterPolicy>().get(name).await {
-        Ok(policy) => policy.is_managed().then(|| object(&policy).1)?,
-        Err(error) => format!("not shown: {error}"),
-    };
-    Some((format!("Policy of {name}"), text))
 }
 
 async fn list<K: Kind + Serialize>(access: &KubeClient, is_relevant: impl Fn(&K) -> bool) -> Vec<Section> {

@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use quorate_operator::crd::EtcdCluster;
+use quorate_operator::crd::v1alpha1::EtcdCluster;
 use serde_json::json;
 
 use super::{follow, stdout};

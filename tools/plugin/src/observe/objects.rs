@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod, Secret};
 use kube::ResourceExt;
 use kube::api::ListParams;
-use quorate_operator::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember};
+use quorate_operator::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember};
 
 use super::gauges::{self, Gauges};
 use super::operator;

@@ -2,9 +2,10 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use quorate_operator::crd::backup::{EtcdBackupStatus, Phase};
-use quorate_operator::crd::schedule::{self, EtcdBackupSchedule, RecorderPhase};
-use quorate_operator::crd::{EtcdBackup, condition, label};
+use quorate_operator::crd::backup::Phase;
+use quorate_operator::crd::schedule::{self, RecorderPhase};
+use quorate_operator::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdBackupStatus};
+use quorate_operator::crd::{condition, label};
 use serde::Serialize;
 
 use crate::observe::ClusterObjects;

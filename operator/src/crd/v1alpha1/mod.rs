@@ -1,46 +1,33 @@
-//! Merges the schemas of two views of one kind.
+//! One complete type for each resource. The CRDs are generated from them.
+//!
+//! Later releases add fields, so the specs and statuses are `#[non_exhaustive]`. To build a spec, deserialize its
+//! required fields, which fills in the defaults, and assign the others.
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, JSONSchemaProps};
-use kube::CustomResourceExt;
+pub(super) mod backup;
+pub(super) mod cluster;
+mod lenient;
+pub(super) mod member;
+pub(super) mod restore;
+pub(super) mod schedule;
 
-/// Returns the CRD of `K`, with the fields and rules that `View` adds to its spec and status.
-pub(crate) fn merged<K: CustomResourceExt, View: CustomResourceExt>() -> CustomResourceDefinition {
-    let (mut crd, mut view) = (K::crd(), View::crd());
-    for name in ["spec", "status"] {
-        if let (Some(schema), Some(more)) = (part(&mut crd, name), part(&mut view, name)) {
-            merge(schema, std::mem::take(more));
-        }
-    }
-    crd
-}
-
-fn part<'a>(crd: &'a mut CustomResourceDefinition, name: &str) -> Option<&'a mut JSONSchemaProps> {
-    crd.spec.versions.first_mut()?.schema.as_mut()?.open_api_v3_schema.as_mut()?.properties.as_mut()?.get_mut(name)
-}
-
-/// A field that both have keeps its schema, but becomes optional if it is optional in `view`.
-fn merge(schema: &mut JSONSchemaProps, view: JSONSchemaProps) {
-    let (fields, required) = (view.properties.unwrap_or_default(), view.required.unwrap_or_default());
-    if let Some(names) = &mut schema.required {
-        names.retain(|name| required.contains(name) || !fields.contains_key(name));
-    }
-    for (name, field) in fields {
-        schema.properties.get_or_insert_default().entry(name).or_insert(field);
-    }
-    if let Some(rules) = view.x_kubernetes_validations {
-        schema.x_kubernetes_validations.get_or_insert_default().extend(rules);
-    }
-}
+pub use backup::{EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
+pub use cluster::{EtcdCluster, EtcdClusterSpec, EtcdClusterStatus};
+pub use lenient::Lenient;
+pub use member::{EtcdMember, EtcdMemberSpec};
+pub use restore::{EtcdRestore, EtcdRestoreSpec, EtcdRestoreStatus};
+pub use schedule::{EtcdBackupSchedule, EtcdBackupScheduleSpec, EtcdBackupScheduleStatus};
 
 #[cfg(test)]
 mod tests {
+    use kube::CustomResourceExt;
     use kube::core::cel::Validator;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::crd::policy::ClusterPolicy;
-    use crate::crd::undo::{AnyRestore, AnyRestoreSpec};
-    use crate::crd::{EtcdCluster, EtcdRestore};
+
+    fn spec_schema<K: CustomResourceExt>() -> Value {
+        json!(K::crd().spec.versions[0].schema)["openAPIV3Schema"]["properties"]["spec"].take()
+    }
 
     /// Returns the messages of the violated CEL rules.
     fn violations(schema: &Value, value: &Value, old: Option<&Value>) -> String {
@@ -49,13 +36,13 @@ mod tests {
 
     #[test]
     fn restore_has_exactly_one_form_for_life() {
-        let schema = json!(part(&mut merged::<EtcdRestore, AnyRestore>(), "spec"));
+        let schema = spec_schema::<EtcdRestore>();
         assert_eq!(schema["required"], json!(["clusterName"]));
         let check = |spec: &Value, old: Option<&Value>| {
             let with_defaults = |spec: &Value| {
                 let mut spec = spec.clone();
                 spec["clusterName"] = json!("a");
-                json!(serde_json::from_value::<AnyRestoreSpec>(spec).unwrap())
+                json!(serde_json::from_value::<EtcdRestoreSpec>(spec).unwrap())
             };
             violations(&schema, &with_defaults(spec), old.map(with_defaults).as_ref())
         };
@@ -81,11 +68,28 @@ mod tests {
 
     #[test]
     fn policy_rejects_empty_rules_and_limits_for_root() {
-        let schema = json!(part(&mut merged::<EtcdCluster, ClusterPolicy>(), "spec"));
+        let schema = spec_schema::<EtcdCluster>();
         let check = |policy: Value| violations(&schema["properties"]["policy"], &policy, None);
         assert_eq!(check(json!({"quotas": [{"prefix": "a", "maxKeys": 0}]})), "");
         assert!(check(json!({"quotas": [{"prefix": "a"}]})).contains("give maxKeys"));
         assert!(check(json!({"userLimits": [{"user": "u"}]})).contains("give readsPerSecond"));
         assert!(check(json!({"userLimits": [{"user": "root", "readsPerSecond": 1}]})).contains("a user of its own"));
+    }
+
+    #[test]
+    fn undecodable_policy_is_kept_but_not_applied() {
+        let (good, bad) = (json!({}), json!({"quotas": 5}));
+        for (declared, managed, is_applied) in [
+            (&good, &Value::Null, true),
+            (&Value::Null, &good, true),
+            (&Value::Null, &Value::Null, false),
+            (&bad, &good, false),
+            (&good, &bad, false),
+        ] {
+            let object = json!({"metadata": {}, "spec": {"policy": declared}, "status": {"policy": managed}});
+            let cluster: EtcdCluster = serde_json::from_str(&object.to_string()).unwrap();
+            assert_eq!(cluster.policy().is_some(), is_applied, "{object}");
+            assert_eq!(&json!(cluster)["spec"]["policy"], declared);
+        }
     }
 }

@@ -1,0 +1,352 @@
+//! The structs of `EtcdCluster` in the releases up to 0.1.2.
+
+use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{CustomResource, KubeSchema};
+use serde::{Deserialize, Serialize};
+
+use crate::crd::auth::{Auth, AuthStatus};
+use crate::crd::bootstrap::{Bootstrap, Migrate, Origin, Spanning, Volumes};
+use crate::crd::cluster::Image;
+use crate::crd::maintenance::{Maintenance, MaintenanceStatus, UpdateStatus};
+use crate::crd::pod::PodTemplate;
+use crate::crd::policy::{ManagedRules, Rules};
+use crate::crd::repair::{Recovery, Repair};
+use crate::crd::services::{Disruption, Monitoring, Services};
+use crate::crd::settings::Settings;
+use crate::crd::status::{
+    CertificateStatus, MemberStatus, MigrationStatus, Phase, RecoveryStatus, RestoredStatus, Step,
+};
+use crate::crd::storage::Storage;
+use crate::crd::tls::Tls;
+use crate::crd::v1alpha1::cluster::replicas;
+
+/// Desired state of an etcd cluster. The operator bootstraps it with one member, then adds and removes members one at a
+/// time.
+#[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[kube(
+    group = "quorate.io",
+    version = "v1alpha1",
+    kind = "EtcdCluster",
+    plural = "etcdclusters",
+    shortname = "ec",
+    category = "all",
+    namespaced,
+    status = "EtcdClusterStatus",
+    derive = "PartialEq",
+    cel,
+    doc = "A cluster of etcd members.",
+    scale(
+        spec_replicas_path = ".spec.replicas",
+        status_replicas_path = ".status.replicas",
+        label_selector_path = ".status.selector"
+    ),
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready", description = "Ready voting members / desired replicas"),
+    printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
+    printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader"),
+    printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
+    printcolumn(name = "DB", type_ = "string", json_path = ".status.databaseSize", description = "Largest database size among the members"),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Cluster-Id", type_ = "string", json_path = ".status.clusterId", priority = 1),
+    printcolumn(name = "Update", type_ = "string", json_path = ".status.update.phase", priority = 1, description = "State of the update to the operator's defaults"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1),
+    validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name may have 40 characters at most, because members' names begin with it"),
+    validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("a cluster's name is used in host names: use lower-case letters, digits and hyphens, and begin with a letter"),
+    validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)").message("storage.size may grow but not shrink below status.volumeSize, the size that all volumes have").field_path(".spec.storage.size")
+)]
+#[x_kube(
+    validation = Rule::new("self.storage.medium == oldSelf.storage.medium").message("storage.medium can't be changed"),
+    validation = Rule::new("has(self.storage.storageClassName) == has(oldSelf.storage.storageClassName) && (!has(self.storage.storageClassName) || self.storage.storageClassName == oldSelf.storage.storageClassName)").message("storage.storageClassName can't be changed"),
+    validation = Rule::new("has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)").message("bootstrap can't be changed"),
+    validation = Rule::new("!oldSelf.cutOver || self.cutOver").message("cutOver can't be unset: clients may have written"),
+    validation = Rule::new("!self.cutOver || (has(self.bootstrap) && has(self.bootstrap.migrate))").message("cutOver needs bootstrap.migrate: there is nothing to take over from"),
+    validation = Rule::new("self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)").message("etcd.autoCompaction has to wait until cutOver is set: what was compacted here can't be compared with the source etcd"),
+    validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver").message("replicas can't be 0 during a migration"),
+    validation = Rule::new("!self.auth.enabled || has(self.auth.rootSecret) || (self.tls.client.mode != 'Disabled' && !self.tls.client.allowPlaintext)").message("auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext, or else auth.rootSecret: name a Secret with the password of root if passwords may be sent in plain text"),
+    validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.volumes) || self.storage.medium == 'Disk'").message("bootstrap.volumes needs storage.medium Disk"),
+    validation = Rule::new("self.replicas > 0 || self.storage.medium == 'Disk'").message("replicas can't be 0 with storage.medium Memory: all data would be lost"),
+    validation = Rule::new("!has(self.version) || !has(self.image.tag) || !self.image.tag.matches('^v?[0-9]+[.][0-9]+[.][0-9]+') || self.image.tag.matches('^v?' + self.version.replace('v', '').replace('.', '[.]') + '([^0-9]|$)')").message("image.tag names another release than version; give one of them"),
+    validation = Rule::new("!has(self.etcd.quotaBackendBytes) || double(self.etcd.quotaBackendBytes) < quantity(self.storage.size).asApproximateFloat()").message("etcd.quotaBackendBytes must be less than storage.size, which also holds the WAL")
+)]
+#[serde(rename_all = "camelCase")]
+pub struct EtcdClusterSpec {
+    /// Number of voting members. 0 hibernates the cluster: all pods stop and the PVCs are kept. Use an odd number; an
+    /// even one adds no fault tolerance.
+    #[serde(default = "replicas")]
+    #[schemars(range(min = 0, max = 9))]
+    pub replicas: i32,
+
+    /// etcd version whose API the members serve, such as `3.7.3`. Defaults to that of the operator's default image.
+    /// Upgrade one minor version at a time. Downgrades below the cluster's current minor version are rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^v?3\.[0-9]{1,3}\.[0-9]{1,3}$"), length(max = 16))]
+    pub version: Option<String>,
+
+    /// Container image of the members.
+    #[serde(default)]
+    pub image: Image,
+
+    /// Secrets with the credentials for pulling the image. Defaults to `registry.pullSecrets` of the operator's chart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub image_pull_secrets: Vec<LocalObjectReference>,
+
+    /// Storage of each member.
+    #[serde(default)]
+    pub storage: Storage,
+
+    /// CPU and memory requests and limits of each member's container. Set the memory limit equal to the request.
+    #[serde(default)]
+    pub resources: ResourceRequirements,
+
+    /// Settings of the etcd server in each member.
+    #[serde(default)]
+    pub etcd: Settings,
+
+    /// TLS and mTLS for client and peer connections.
+    #[serde(default)]
+    pub tls: Tls,
+
+    /// Authentication, and etcd's RBAC users and roles.
+    #[serde(default)]
+    pub auth: Auth,
+
+    /// Starts the cluster from existing data, or spans it across several Kubernetes clusters. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Bootstrap>,
+
+    /// Completes a migration started by `bootstrap.migrate`. Set it to true after all clients have stopped writing to
+    /// the source etcd; this cluster takes over once it has caught up. It can't be unset.
+    #[serde(default)]
+    pub cut_over: bool,
+
+    /// Customizes the members' pods.
+    #[serde(default)]
+    pub pod_template: PodTemplate,
+
+    /// Services that expose the cluster.
+    #[serde(default)]
+    pub services: Services,
+
+    /// PodDisruptionBudget (PDB) that limits evictions, such as during a node drain.
+    #[serde(default)]
+    pub disruption: Disruption,
+
+    /// Prometheus scraping of the members.
+    #[serde(default)]
+    pub monitoring: Monitoring,
+
+    /// Automatic replacement of failed members.
+    #[serde(default)]
+    pub repair: Repair,
+
+    /// Automatic maintenance and maintenance windows.
+    #[serde(default)]
+    pub maintenance: Maintenance,
+
+    /// Disaster recovery after permanent quorum loss: approves starting a new cluster from one surviving member. Each
+    /// approval applies once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
+
+    /// Pauses reconciliation: the operator neither changes nor repairs the cluster. Deletion still works.
+    #[serde(default)]
+    pub paused: bool,
+}
+
+impl EtcdCluster {
+    /// Returns the cluster ID recorded at bootstrap.
+    pub fn formed_id(&self) -> Option<u64> {
+        u64::from_str_radix(self.status.as_ref()?.cluster_id.as_ref()?, 16).ok()
+    }
+}
+
+impl EtcdClusterSpec {
+    /// Returns the settings of a cluster that has members in other Kubernetes clusters too.
+    pub fn spanning(&self) -> Option<&Spanning> {
+        self.bootstrap.as_ref()?.spanning.as_ref()
+    }
+
+    /// Returns the source of the backup that the cluster starts from.
+    pub fn origin(&self) -> Option<&Origin> {
+        self.bootstrap.as_ref()?.restore.as_ref()
+    }
+
+    /// Returns the retained PVCs of an earlier EtcdCluster that this cluster starts from.
+    pub fn kept_volumes(&self) -> Option<&Volumes> {
+        self.bootstrap.as_ref()?.volumes.as_ref()
+    }
+
+    /// Returns the source etcd of a migration.
+    pub fn migrate(&self) -> Option<&Migrate> {
+        self.bootstrap.as_ref()?.migrate.as_ref()
+    }
+}
+
+/// Observed state of the cluster. Automation should read `conditions`; `phase` is a summary for humans.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EtcdClusterStatus {
+    /// The `metadata.generation` that this status reflects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+
+    /// Phase of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<Phase>,
+
+    /// Human-readable progress, or what is wrong and how to fix it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+
+    /// Ready and desired voting members, such as `2/3`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<String>,
+
+    /// Number of members with a pod.
+    #[serde(default)]
+    pub replicas: i32,
+
+    /// Number of ready voting members.
+    #[serde(default)]
+    pub ready_replicas: i32,
+
+    /// Value of `spec.replicas` before hibernation. Set only while `spec.replicas` is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas_before_hibernation: Option<i32>,
+
+    /// Number of voting members, according to the cluster's own member list.
+    #[serde(default)]
+    pub voters: i32,
+
+    /// Label selector for the members' pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selector: Option<String>,
+
+    /// Cluster ID in hexadecimal. It is set at bootstrap, and only an EtcdRestore changes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+
+    /// Name of the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<String>,
+
+    /// Lowest etcd version among the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+
+    /// Image for new members: the one in the spec, or the previous one if the version change was rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+
+    /// Size of the largest member's database, rounded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database_size: Option<String>,
+
+    /// Size of the smallest member volume. `spec.storage.size` can't be set below it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    pub volume_size: Option<String>,
+
+    /// Client URL inside the Kubernetes cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_endpoint: Option<String>,
+
+    /// Secret with a client certificate, its key and the CA bundle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_secret: Option<String>,
+
+    /// Members of the cluster, including those that are joining or leaving.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub members: Vec<MemberStatus>,
+
+    /// Automatic changes made because the database or a volume was full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<MaintenanceStatus>,
+
+    /// The pending or last rolling update to the operator's defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<UpdateStatus>,
+
+    /// The last disaster recovery after quorum loss.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryStatus>,
+
+    /// Origin of the cluster's data, if it was restored or migrated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<RestoredStatus>,
+
+    /// Progress of the migration from another etcd.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<MigrationStatus>,
+
+    /// Expiry and trusted CAs of each TLS Secret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["secret"]))]
+    pub certificates: Vec<CertificateStatus>,
+
+    /// Users and roles that the operator has created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<AuthStatus>,
+
+    /// The reconcile step in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<Step>,
+
+    /// Conditions of the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
+    pub conditions: Vec<Condition>,
+}
+
+impl EtcdClusterStatus {
+    /// Returns the desired member count at the time of this status. Falls back to the number of voters if the desired
+    /// count was 0.
+    pub fn wanted(&self) -> Option<usize> {
+        let reported = self.ready.as_ref().and_then(|ready| ready.split_once('/')?.1.parse().ok());
+        let voters = usize::try_from(self.voters).ok();
+        reported.into_iter().chain(voters).find(|wanted| *wanted > 0)
+    }
+}
+
+/// The fields of a cluster's spec that [`EtcdClusterSpec`] lacks.
+#[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[kube(
+    group = "quorate.io",
+    version = "v1alpha1",
+    kind = "EtcdCluster",
+    root = "ClusterPolicy",
+    plural = "etcdclusters",
+    namespaced,
+    status = "ClusterPolicyStatus",
+    derive = "PartialEq",
+    doc = "A view of an EtcdCluster that has only its policy."
+)]
+#[non_exhaustive]
+pub struct ClusterPolicySpec {
+    /// Prefix quotas, user limits and leader priorities. Changes apply without a restart. Rules that were set with
+    /// etcdctl stay, unless they are for a prefix, user or zone listed here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<Rules>,
+}
+
+/// The fields of a cluster's status that [`EtcdClusterStatus`] lacks.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterPolicyStatus {
+    /// Rules that the operator manages. It removes them when they are removed from `spec.policy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<ManagedRules>,
+}
+
+impl ClusterPolicy {
+    /// Returns whether rules are declared, or earlier ones remain to be removed.
+    pub fn is_managed(&self) -> bool {
+        self.spec.policy.is_some() || self.managed().is_some()
+    }
+
+    pub fn managed(&self) -> Option<&ManagedRules> {
+        self.status.as_ref()?.policy.as_ref()
+    }
+}
