@@ -117,6 +117,7 @@ impl State {
             self.tail.purge_through(u64::MAX);
             self.terms = TermIndex::new(position);
             self.last = position;
+            self.durable_index = 0;
             self.snapshot_index = position.index;
             self.is_complete = false;
         } else {

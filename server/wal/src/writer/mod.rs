@@ -274,7 +274,8 @@ impl Writer {
             // Entries of this batch may have been truncated meanwhile, and replaced by entries that aren't written yet.
             let volatile = state.tail.first_unsynced(self.durable_seq);
             let last_valid = volatile.map_or(state.last.index, |first| first.saturating_sub(1));
-            state.durable_index = self.last_index.min(last_valid);
+            let awaits_reset = state.queue.iter().any(|command| matches!(command, Command::Purge { reset: true, .. }));
+            state.durable_index = if awaits_reset { 0 } else { self.last_index.min(last_valid) };
             state.tail.shrink(self.durable_seq);
             debug_assert!(state.durable_index <= state.last.index, "truncated entries aren't durable");
         }
@@ -606,5 +607,18 @@ mod tests {
         writer.evict_old();
         assert!(wal.is_cached(10) && !wal.is_cached(9));
         assert_eq!(wal.read(1..u64::MAX, usize::MAX).unwrap(), entries);
+    }
+
+    #[tokio::test]
+    async fn nothing_is_durable_until_conflicting_snapshot_is_synced() {
+        let (wal, mut writer, entries) = open(1 << 20, 15);
+        wal.append(entries, drop).await.unwrap();
+        writer.step();
+        wal.purge_through(Position::new(99, 10), drop).await.unwrap();
+        assert_eq!(wal.durable_index(), 0);
+        writer.finish(VecDeque::new());
+        assert_eq!(wal.durable_index(), 0, "an earlier batch has finished");
+        writer.step();
+        assert_eq!(wal.durable_index(), 10);
     }
 }
