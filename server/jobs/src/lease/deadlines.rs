@@ -137,7 +137,8 @@ impl Deadlines {
     /// Schedules the retry of a failed revocation for time `at`. The lease can be renewed until then, unless the failed
     /// revocation may still take effect.
     pub fn retry_revoke(&mut self, id: i64, at: Duration, may_take_effect: bool) {
-        if let Some(mut lease) = self.remove(id) {
+        // A client may have revoked the lease meanwhile, and granted its ID again.
+        if let Some(mut lease) = self.leases.get(&id).copied().filter(|lease| lease.is_revoking) {
             mark!("lease: failed revocation is retried");
             lease.revocation = Some(at);
             lease.is_revoking = may_take_effect;
@@ -277,6 +278,16 @@ mod tests {
         // The lease isn't revoked yet, so it can still be renewed.
         assert_eq!(deadlines.renew(1, s(30)), Renewal::Renewed { ttl_s: 10 });
         assert!(deadlines.revoke(s(40), ALL).is_empty());
+    }
+
+    #[test]
+    fn failed_revocation_does_not_expire_new_lease_with_same_id() {
+        let mut deadlines = granted(&[(1, 2)]);
+        assert_eq!(deadlines.revoke(s(3), ALL), [1]);
+        deadlines.apply(LeaseChange::Revoked { id: 1 }, s(3));
+        deadlines.apply(LeaseChange::Granted { id: 1, ttl: 600 }, s(3));
+        deadlines.retry_revoke(1, s(4), false);
+        assert!(deadlines.revoke(s(600), ALL).is_empty());
     }
 
     #[test]
