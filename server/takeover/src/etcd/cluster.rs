@@ -86,26 +86,60 @@ impl Cluster {
         if self.removed.contains(&id) {
             return Ok(Err(Invalid::IdRemoved));
         }
-        if change.r#type() == ConfChangeType::ConfChangeRemoveNode {
-            return Ok(self.members.remove(&id).map(|_| self.removed.extend([id])).ok_or(Invalid::NotFound));
+        let context = || serde_json::from_slice::<Context>(change.context());
+        Ok(match change.r#type() {
+            ConfChangeType::ConfChangeRemoveNode => self.remove(id),
+            ConfChangeType::ConfChangeUpdateNode => self.update(id, context()?.member.peer_urls),
+            ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode => {
+                let Context { member, is_promote } = context()?;
+                if is_promote { self.promote(id) } else { self.add(id, member, max_learners) }
+            }
+        })
+    }
+
+    fn add(&mut self, id: u64, member: Member, max_learners: usize) -> Result<(), Invalid> {
+        if self.members.contains_key(&id) {
+            return Err(Invalid::IdExists);
         }
-        let Context { member, is_promote } = serde_json::from_slice(change.context())?;
-        let others = || self.members.values().filter(|other| other.id != id);
-        let has_own_urls = !others().flat_map(|other| &other.peer_urls).any(|url| member.peer_urls.contains(url));
-        let fits = !member.is_learner || others().filter(|other| other.is_learner).count() < max_learners;
-        let is_update = change.r#type() == ConfChangeType::ConfChangeUpdateNode;
-        match self.members.get_mut(&id) {
-            // Only the URLs: etcd 3.5 also clears the learner flag here, but its Raft still counts no vote.
-            Some(known) if is_update && has_own_urls => known.peer_urls = member.peer_urls,
-            Some(known) if is_promote && known.is_learner => known.is_learner = false,
-            None if !is_update && !is_promote && has_own_urls && fits => drop(self.members.insert(id, member)),
-            None if is_update || is_promote => return Ok(Err(Invalid::NotFound)),
-            Some(_) if is_promote => return Ok(Err(Invalid::NotLearner)),
-            Some(_) if !is_update => return Ok(Err(Invalid::IdExists)),
-            _ if !has_own_urls => return Ok(Err(Invalid::PeerUrlExists)),
-            _ => return Ok(Err(Invalid::TooManyLearners)),
+        if self.others_use(id, &member.peer_urls) {
+            return Err(Invalid::PeerUrlExists);
         }
-        Ok(Ok(()))
+        if member.is_learner && self.conf_state().learners.len() >= max_learners {
+            return Err(Invalid::TooManyLearners);
+        }
+        self.members.insert(id, member);
+        Ok(())
+    }
+
+    fn promote(&mut self, id: u64) -> Result<(), Invalid> {
+        let member = self.members.get_mut(&id).ok_or(Invalid::NotFound)?;
+        if !member.is_learner {
+            return Err(Invalid::NotLearner);
+        }
+        member.is_learner = false;
+        Ok(())
+    }
+
+    /// Sets only the URLs: etcd 3.5 also clears the learner flag here, but its Raft still counts no vote.
+    fn update(&mut self, id: u64, peer_urls: Vec<String>) -> Result<(), Invalid> {
+        let is_taken = self.others_use(id, &peer_urls);
+        let member = self.members.get_mut(&id).ok_or(Invalid::NotFound)?;
+        if is_taken {
+            return Err(Invalid::PeerUrlExists);
+        }
+        member.peer_urls = peer_urls;
+        Ok(())
+    }
+
+    fn remove(&mut self, id: u64) -> Result<(), Invalid> {
+        self.members.remove(&id).ok_or(Invalid::NotFound)?;
+        self.removed.insert(id);
+        Ok(())
+    }
+
+    fn others_use(&self, id: u64, peer_urls: &[String]) -> bool {
+        let others = self.members.values().filter(|other| other.id != id);
+        others.flat_map(|other| &other.peer_urls).any(|url| peer_urls.contains(url))
     }
 
     /// Returns false if there is no such member.
@@ -179,25 +213,25 @@ mod tests {
         let learner = |url: &str| json!({"peerURLs": [url], "isLearner": true});
         let promote = || json!({"peerURLs": null, "isPromote": true});
         let mut cluster = Cluster::default();
-        for (kind, id, context, is_valid) in [
-            (Add, 1, at("a"), true),
-            (Add, 1, at("b"), false),
-            (Add, 2, at("a"), false),
-            (Add, 2, promote(), false),
-            (AddLearner, 2, learner("b"), true),
-            (AddLearner, 3, learner("c"), false),
-            (Update, 2, at("a"), false),
-            (Update, 2, at("d"), true),
-            (Update, 3, at("c"), false),
-            (Add, 2, promote(), true),
-            (Add, 2, promote(), false),
-            (Remove, 3, json!({}), false),
-            (Remove, 1, json!({}), true),
-            (Add, 1, at("a"), false),
+        for (kind, id, context, expected) in [
+            (Add, 1, at("a"), Ok(())),
+            (Add, 1, at("b"), Err(Invalid::IdExists)),
+            (Add, 2, at("a"), Err(Invalid::PeerUrlExists)),
+            (Add, 2, promote(), Err(Invalid::NotFound)),
+            (AddLearner, 2, learner("b"), Ok(())),
+            (AddLearner, 3, learner("c"), Err(Invalid::TooManyLearners)),
+            (Update, 2, at("a"), Err(Invalid::PeerUrlExists)),
+            (Update, 2, at("d"), Ok(())),
+            (Update, 3, at("c"), Err(Invalid::NotFound)),
+            (Add, 2, promote(), Ok(())),
+            (Add, 2, promote(), Err(Invalid::NotLearner)),
+            (Remove, 3, json!({}), Err(Invalid::NotFound)),
+            (Remove, 1, json!({}), Ok(())),
+            (Add, 1, at("a"), Err(Invalid::IdRemoved)),
         ] {
             let (before, change) = (cluster.clone(), conf_change(kind, id, context));
-            assert_eq!(cluster.apply(&change, 1).unwrap().is_ok(), is_valid, "{change:?}");
-            assert_eq!(cluster != before, is_valid, "{change:?}");
+            assert_eq!(cluster.apply(&change, 1).unwrap(), expected, "{change:?}");
+            assert_eq!(cluster != before, expected.is_ok(), "{change:?}");
         }
         assert_eq!((cluster.conf_state().voters, cluster.removed), (vec![2], [1].into()));
     }
