@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
+use quorate_format::go::url::{self, Parts};
 use quorate_format::go_quote::quote;
-use quorate_format::host;
 
 /// Parses a list of URLs and returns them sorted.
 pub fn parse_list<'a>(urls: impl IntoIterator<Item = &'a str>) -> Result<Vec<String>, String> {
@@ -15,19 +15,8 @@ pub fn parse_list<'a>(urls: impl IntoIterator<Item = &'a str>) -> Result<Vec<Str
 /// Parses one URL. Removes spaces around it, and converts scheme and host to lower case, as the server does.
 pub(crate) fn parse(url: &str) -> Result<String, String> {
     let url = url.trim();
-    let bad_scheme = || format!("URL scheme must be http, https, unix, or unixs: {url}");
-    let (scheme, rest) = url.split_once(':').ok_or_else(bad_scheme)?;
-    let scheme = scheme.to_ascii_lowercase();
-    match scheme.as_str() {
-        "http" | "https" => {}
-        "unix" | "unixs" => return Ok(format!("{scheme}:{rest}")),
-        _ => return Err(bad_scheme()),
-    }
-    let bad_address = || format!("URL address does not have the form \"host:port\": {url}");
-    let authority = rest.strip_prefix("//").ok_or_else(bad_address)?;
-    let end = authority.find(['/', '?', '#']).unwrap_or(authority.len());
-    let (authority, after) = authority.split_at(end);
-    let (_, port) = split_host_port(authority).ok_or_else(bad_address)?;
+    let Parts { normalized, port, suffix, .. } = url::parse(url).map_err(|error| error.to_string())?;
+    let port = port.unwrap_or_default();
     if !port.bytes().all(|digit| digit.is_ascii_digit()) {
         return Err(format!(
             "parse {}: invalid port {} after host",
@@ -35,19 +24,7 @@ pub(crate) fn parse(url: &str) -> Result<String, String> {
             quote(format!(":{port}").as_bytes())
         ));
     }
-    match after.starts_with('/') {
-        true => Err(format!("URL must not contain a path: {url}")),
-        false => Ok(format!("{scheme}://{}{after}", host::with_lower_case(authority))),
-    }
-}
-
-/// Splits `host:port` or `[host]:port`.
-fn split_host_port(authority: &str) -> Option<(&str, &str)> {
-    let address = authority.rsplit_once('@').map_or(authority, |(_, address)| address);
-    match address.strip_prefix('[') {
-        Some(rest) => rest.split_once("]:"),
-        None => address.split_once(':').filter(|(host, port)| !host.contains(['[', ']']) && !port.contains(':')),
-    }
+    if suffix.starts_with('/') { Err(url::Error::Path(url.to_owned()).to_string()) } else { Ok(normalized) }
 }
 
 /// Checks that two sorted lists of URLs have the same addresses. Resolves host names only if the strings differ.
@@ -72,15 +49,14 @@ pub(crate) fn same_addresses(a: &[String], b: &[String]) -> Result<(), String> {
 
 /// Replaces the URL's host name with the first address that it resolves to. Like etcd, keeps `localhost`.
 fn resolve(url: &str) -> Result<String, String> {
-    let Some((scheme, authority)) = url.split_once("://") else { return Ok(url.to_owned()) };
-    let Some((host, port)) = split_host_port(authority) else { return Ok(url.to_owned()) };
-    if scheme.starts_with("unix") || host == "localhost" || host.parse::<IpAddr>().is_ok() {
+    let Ok(Parts { scheme, host, port: Some(port), .. }) = url::parse(url) else { return Ok(url.to_owned()) };
+    if host == "localhost" || host.parse::<IpAddr>().is_ok() {
         return Ok(url.to_owned());
     }
     let fail = |error: String| format!("failed to resolve {} ({error})", quote(url.as_bytes()));
     let port = port.parse().map_err(|_| fail(format!("invalid port {port}")))?;
     let address = (host, port).to_socket_addrs().map_err(|error| fail(error.to_string()))?.next();
-    address.map(|address| format!("{scheme}://{address}")).ok_or_else(|| fail("no address".into()))
+    address.map(|address| format!("{}://{address}", scheme.as_str())).ok_or_else(|| fail("no address".into()))
 }
 
 fn quote_list(urls: &[String]) -> String {

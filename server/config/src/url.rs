@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
+pub use quorate_format::go::url::Scheme;
+use quorate_format::go::url::{self, Parts};
 use quorate_format::host::with_lower_case;
 
 /// A validated URL. It compares, hashes and prints as its string form, from which member IDs are computed. Scheme and
@@ -17,26 +19,14 @@ pub struct Url {
     port: u16,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Scheme {
-    Http,
-    Https,
-    Unix,
-    Unixs,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("no valid URLs given")]
     Empty,
-    #[error("URL scheme must be http, https, unix, or unixs: {0}")]
-    Scheme(String),
-    #[error("URL address does not have the form \"host:port\": {0}")]
-    HostPort(String),
+    #[error(transparent)]
+    Syntax(#[from] url::Error),
     #[error("parse {0:?}: net/url: invalid control character in URL")]
     Control(String),
-    #[error("URL must not contain a path: {0}")]
-    Path(String),
     #[error("expected IP in URL for binding ({0})")]
     Bind(String),
     #[error("unexpected empty host ({0})")]
@@ -54,34 +44,20 @@ impl Url {
         if text.contains(|c: char| c.is_ascii_control()) {
             return Err(Error::Control(text.to_owned()));
         }
-        // Report a URL without a colon as having an invalid scheme, as etcd does. `localhost:2379` gets the same error
-        // below, because `localhost` is parsed as its scheme.
-        let (scheme_text, rest) = text.split_once(':').ok_or_else(|| Error::Scheme(text.to_owned()))?;
-        let scheme = match scheme_text.to_ascii_lowercase().as_str() {
-            "http" => Scheme::Http,
-            "https" => Scheme::Https,
-            "unix" => Scheme::Unix,
-            "unixs" => Scheme::Unixs,
-            _ => return Err(Error::Scheme(text.to_owned())),
-        };
-        if matches!(scheme, Scheme::Unix | Scheme::Unixs) {
-            let path = rest.strip_prefix("//").unwrap_or(rest);
-            if path.is_empty() {
-                return Err(Error::EmptyHost(text.to_owned()));
+        let Parts { normalized, scheme, host, port, has_user, suffix, .. } = url::parse(text)?;
+        let (host, port) = match port {
+            None if host.is_empty() => return Err(Error::EmptyHost(text.to_owned())),
+            None => (host.to_owned(), 0),
+            Some(port) => {
+                let is_valid = !has_user && !host.contains(' ') && !port.starts_with('+');
+                let port = port.parse().ok().filter(|_| is_valid);
+                (with_lower_case(host), port.ok_or_else(|| url::Error::HostPort(text.to_owned()))?)
             }
-            let text = format!("{}:{rest}", scheme.as_str());
-            return Ok(Self { text, scheme, host: path.to_owned(), port: 0 });
+        };
+        if !suffix.is_empty() {
+            return Err(url::Error::Path(text.to_owned()).into());
         }
-        let authority = rest.strip_prefix("//").ok_or_else(|| Error::HostPort(text.to_owned()))?;
-        if let Some(at) = authority.find(['/', '?', '#']) {
-            return Err(match split_host_port(&authority[..at]) {
-                Some(_) => Error::Path(text.to_owned()),
-                None => Error::HostPort(text.to_owned()),
-            });
-        }
-        let (host, port) = split_host_port(authority).ok_or_else(|| Error::HostPort(text.to_owned()))?;
-        let text = format!("{}://{}", scheme.as_str(), with_lower_case(authority));
-        Ok(Self { text, scheme, host: with_lower_case(host), port })
+        Ok(Self { text: normalized, scheme, host, port })
     }
 
     /// Parses a comma-separated list, ignoring empty items. The result is sorted and deduplicated.
@@ -173,17 +149,6 @@ impl Url {
     }
 }
 
-impl Scheme {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Http => "http",
-            Self::Https => "https",
-            Self::Unix => "unix",
-            Self::Unixs => "unixs",
-        }
-    }
-}
-
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
@@ -206,20 +171,6 @@ pub fn with_lower_host(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     format!("{}://{}{path}", scheme.to_ascii_lowercase(), with_lower_case(authority))
-}
-
-fn split_host_port(authority: &str) -> Option<(&str, u16)> {
-    let (host, port) = authority.rsplit_once(':')?;
-    let host = match host.strip_prefix('[') {
-        Some(inner) => inner.strip_suffix(']')?,
-        // An IPv6 address must have brackets.
-        None if host.contains([':', ']', '@', ' ']) => return None,
-        None => host,
-    };
-    if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    Some((host, port.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -2,4 +2,5 @@
 
 pub mod quote;
 pub mod size;
+pub mod url;
 pub mod value;
