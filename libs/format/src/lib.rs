@@ -6,7 +6,7 @@
 //!   termination log.
 //! - Text: [`go`] has the formats of Go's libraries, [`etcd_error`] the errors of etcd's API. [`secret`] redacts flags
 //!   and URLs.
-//! - Clusters: [`id`], [`host`] and [`initial_cluster`]. [`hash_kv`]: the hash by which members are compared.
+//! - Clusters: [`id`], [`host`], [`initial_cluster`] and [`version`]. [`hash_kv`]: the hash that members compare.
 
 pub mod bbolt;
 pub mod contents;
@@ -27,6 +27,7 @@ pub mod protobuf;
 pub mod revision;
 pub mod secret;
 pub use file::{snapshot as snapshot_file, text as text_file};
+pub mod version;
 pub mod wal;
 
 mod error_chain;

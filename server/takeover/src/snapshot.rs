@@ -62,7 +62,7 @@ pub fn export(
                 (Bucket::Cluster, database::CLUSTER_VERSION) => {
                     release = Release::parse(&String::from_utf8_lossy(value));
                     if let Some((cluster, receiver)) = release.zip(receiver)
-                        && cluster > Release::of(receiver)
+                        && cluster > receiver.release()
                     {
                         return Err(Error::ReceiverTooOld { cluster, receiver });
                     }
@@ -103,7 +103,7 @@ impl Received {
         if applied > position.index {
             return Err(Error::DatabaseAhead { index: position.index, applied });
         }
-        let cluster = if Release::of(sender) < Release::V3_6 { v2_cluster(snapshot)? } else { database.cluster()? };
+        let cluster = if sender.release() < Release::V3_6 { v2_cluster(snapshot)? } else { database.cluster()? };
         let raftpb::ConfState { voters, learners, .. } = metadata.conf_state.ok_or(Error::NoMembers)?;
         if let Some(id) = Mismatches::between(&cluster, &cluster.with_configuration(&voters, &learners)).known.first() {
             return Err(Error::MembersDiffer(*id));

@@ -23,7 +23,7 @@ impl Target {
                 let agreed = store.cluster_version().and_then(|version| Release::parse(&version));
                 let cluster_version = agreed.unwrap_or(Release::V3_0);
                 // Unapplied entries may raise the cluster version, but not beyond the one that this member reports.
-                let running = cluster_version.max(Release::of(etcd_version));
+                let running = cluster_version.max(etcd_version.release());
                 let release = requested.unwrap_or(running);
                 let is_downgrade = release == cluster_version && store.downgrade().is_some();
                 if release != running && !is_downgrade {
