@@ -6,17 +6,16 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use prost::Message;
-use quorate_format::wal::{ConfState, Encoder, Entry, EntryType, Record, SegmentName, Snapshot, State};
+use quorate_format::position::Position;
+use quorate_format::wal::{ConfState, Entry, EntryType, Record, SegmentName, State};
 use quorate_proto::{raftpb, snappb};
+use quorate_wal::{FirstSegment, Metadata, SEGMENT_BYTES};
 use serde_json::{Map, Value, json};
 
 use crate::{Cluster, Error};
 
 /// Term of the log entries, which are written without an election.
 pub(crate) const COMMIT_TERM: u64 = 1;
-
-/// Size to which etcd preallocates WAL segments.
-const SEGMENT_BYTES: u64 = 64_000_000;
 
 /// Returns the index of the last log entry. There is one entry per member.
 pub(crate) fn commit_index(cluster: &Cluster) -> u64 {
@@ -44,11 +43,7 @@ fn write_file(path: &Path, bytes: &[u8], allocate_bytes: Option<u64>) -> Result<
 }
 
 fn encode_segment(cluster: &Cluster) -> Result<Vec<u8>, Error> {
-    let mut records = vec![
-        Record::Crc(0),
-        Record::Metadata { node_id: cluster.local_id, cluster_id: cluster.id },
-        Record::Snapshot(Snapshot::default()),
-    ];
+    let mut segment = FirstSegment::new(Metadata { node_id: cluster.local_id, cluster_id: cluster.id });
     for (index, member) in (1..).zip(&cluster.members) {
         let change = raftpb::ConfChange {
             id: None,
@@ -57,20 +52,13 @@ fn encode_segment(cluster: &Cluster) -> Result<Vec<u8>, Error> {
             context: Some(member.json()?.into()),
         };
         let data = change.encode_to_vec().into();
-        records.push(Record::Entry(Entry { entry_type: EntryType::ConfChange, term: COMMIT_TERM, index, data }));
+        segment.append(&Record::Entry(Entry { entry_type: EntryType::ConfChange, term: COMMIT_TERM, index, data }));
     }
     let (term, commit) = (COMMIT_TERM, commit_index(cluster));
     let vote = cluster.members.first().map_or(0, |member| member.id);
-    records.push(Record::State(State { term, vote, commit, vote_committed: false }));
-    let conf_state = Some(ConfState { voters: cluster.ids(), ..ConfState::default() });
-    records.push(Record::Snapshot(Snapshot { index: commit, term, conf_state }));
-
-    let mut encoder = Encoder::new(0);
-    let mut out = Vec::new();
-    for record in &records {
-        encoder.append(record, &mut out);
-    }
-    Ok(out)
+    segment.append(&Record::State(State { term, vote, commit, vote_committed: false }));
+    segment.append_snapshot(Position::new(term, commit), ConfState { voters: cluster.ids(), ..ConfState::default() });
+    Ok(segment.take())
 }
 
 fn encode_snapshot(cluster: &Cluster) -> Result<Vec<u8>, Error> {
@@ -127,7 +115,7 @@ fn object(fields: impl IntoIterator<Item = (String, Value)>) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use quorate_format::wal::Decoder;
+    use quorate_format::wal::{Decoder, Snapshot};
 
     use super::*;
     use crate::Member;

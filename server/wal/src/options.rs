@@ -7,6 +7,9 @@ use quorate_machine::full_disk::DiskFullGate;
 
 use super::disk::{Disk, RealDisk};
 
+/// Size to which etcd and Quorate preallocate a segment.
+pub const SEGMENT_BYTES: u64 = 64_000_000;
+
 /// WAL configuration.
 #[derive(Clone)]
 pub struct Options {
@@ -37,7 +40,7 @@ pub const ENTRY_OVERHEAD_BYTES: usize = 96;
 impl Default for Options {
     fn default() -> Self {
         Self {
-            segment_bytes: 64_000_000,
+            segment_bytes: SEGMENT_BYTES,
             tail_bytes: 16 << 20,
             queue_bytes: 16 << 20,
             queue_commands: 4096,

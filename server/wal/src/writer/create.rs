@@ -11,10 +11,42 @@ use quorate_format::wal::{Encoder, Record, SegmentName, Snapshot};
 
 use super::segment::{self, TempSegment};
 use crate::disk::Disk;
-use crate::entry::{Entry, HardState, Metadata};
+use crate::entry::{ConfState, Entry, HardState, Metadata};
 use crate::error::Error;
 use crate::options::Options;
 use crate::recovery::replay::reset_conf_state;
+
+/// Encodes the first segment of a WAL, for a bootstrap, a restore or a conversion. etcd reads the same records.
+pub struct FirstSegment {
+    encoder: Encoder,
+    bytes: Vec<u8>,
+}
+
+impl FirstSegment {
+    pub fn new(metadata: Metadata) -> Self {
+        let mut encoder = Encoder::new(0);
+        let mut bytes = segment::header(&mut encoder, metadata, None);
+        // Replay begins at a snapshot marker, so a new WAL has one before its first entry.
+        encoder.append(&Record::Snapshot(Snapshot::default()), &mut bytes);
+        Self { encoder, bytes }
+    }
+
+    pub fn append(&mut self, record: &Record) {
+        self.encoder.append(record, &mut self.bytes);
+    }
+
+    /// Appends a snapshot marker, except at index 0, which has one already.
+    pub fn append_snapshot(&mut self, Position { term, index }: Position, members: ConfState) {
+        if index > 0 {
+            self.append(&Record::Snapshot(Snapshot { index, term, conf_state: Some(members) }));
+        }
+    }
+
+    /// Returns the bytes encoded since the last call.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.bytes)
+    }
+}
 
 pub(crate) fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     match disk.list(dir) {
@@ -38,34 +70,23 @@ pub(crate) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
 }
 
 pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: &Options) -> Result<(), Error> {
-    let (mut encoder, mut content) = initial_records(metadata);
+    let mut segment = FirstSegment::new(metadata);
     for entry in first {
-        encoder.append_entry(&entry.to_record(), &mut content);
+        segment.append(&Record::Entry(entry.to_record()));
     }
-    write(dir, &content, options)
+    write(dir, &segment.take(), options)
 }
 
 /// Creates an empty WAL that starts after `start`, a store's applied position. Its hard state has a vote for this
 /// member in `start.term`.
 pub(crate) fn create_after(dir: &Path, metadata: Metadata, start: Position, options: &Options) -> Result<(), Error> {
     let Position { term, index } = start;
-    let (mut encoder, mut content) = initial_records(metadata);
-    if index > 0 {
-        encoder.append(&Record::Snapshot(Snapshot { index, term, conf_state: Some(reset_conf_state()) }), &mut content);
-    }
+    let mut segment = FirstSegment::new(metadata);
+    segment.append_snapshot(start, reset_conf_state());
     // The hard state must follow the snapshot marker, because replay rejects a commit index beyond the last entry.
     let state = HardState { term, vote: metadata.node_id, commit: index, vote_committed: false };
-    encoder.append(&Record::State(state), &mut content);
-    write(dir, &content, options)
-}
-
-/// Returns the records with which every WAL begins, and the encoder for those that follow.
-fn initial_records(metadata: Metadata) -> (Encoder, Vec<u8>) {
-    let mut encoder = Encoder::new(0);
-    let mut content = segment::header(&mut encoder, metadata, None);
-    // Replay begins at a snapshot marker, so a new WAL has one before its first entry.
-    encoder.append(&Record::Snapshot(Snapshot::default()), &mut content);
-    (encoder, content)
+    segment.append(&Record::State(state));
+    write(dir, &segment.take(), options)
 }
 
 /// Creates the WAL's first segment with this content.
