@@ -380,7 +380,10 @@ impl DataDir {
             Some(state) => {
                 self.write_format(MIXED_FORMAT_VERSION).and_then(|()| self.write_json(TAKEOVER_FILE, &state))
             }
-            None if self.has(TAKEOVER_FILE) => {
+            // After a crash, the format version may be all that is left of the state.
+            None if self.has(TAKEOVER_FILE)
+                || self.read_string(FORMAT)? == Some(format!("{MIXED_FORMAT_VERSION}\n")) =>
+            {
                 self.remove_marker(TAKEOVER_FILE)?;
                 self.write_format(FORMAT_VERSION)
             }

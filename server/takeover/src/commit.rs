@@ -4,7 +4,6 @@
 //! [`resume`] completes the swap, also after a crash. Meanwhile the marker is at `member/snap/db`, so etcd can't start
 //! on a mix of old and new files.
 
-use std::fs;
 use std::path::Path;
 
 use quorate_format::position::Position;
@@ -12,45 +11,57 @@ use quorate_format::wal::SegmentName;
 use quorate_member::data_dir::DataDir;
 use quorate_member::marker;
 
-use crate::{Error, Layout, files, legacy};
+use crate::files::{self, Files};
+use crate::{Error, Layout, legacy};
 
 /// Commits an import whose store and segment are durable.
 pub(crate) fn import(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
     let (database, kept) = (layout.database(), layout.database_before_import());
-    files::remove(&kept)?;
-    files::remove(&layout.wal_before_import())?;
-    files::rename(&layout.partial_store(), &layout.staged_store())?;
+    layout.files().remove(&kept)?;
+    layout.files().remove(&layout.wal_before_import())?;
+    layout.files().rename(&layout.partial_store(), &layout.staged_store())?;
     // With a link, the marker replaces the database atomically. Some file systems have no links.
-    if fs::hard_link(&database, &kept).is_err() {
-        files::rename(&database, &kept)?;
+    if layout.options.disk.link(&database, &kept).is_err() {
+        layout.files().rename(&database, &kept)?;
     }
-    files::write(&database, marker::CONTENT.as_bytes())?;
+    layout.files().write(&database, marker::CONTENT.as_bytes())?;
     resume(data_dir, layout)
 }
 
 /// Commits a revert whose database, `.snap` file and segment are durable. `last` is the last entry that follows
 /// Quorate's rules.
 pub(crate) fn revert(data_dir: &DataDir, layout: &Layout, last: Position) -> Result<(), Error> {
-    files::remove(&layout.member_before_revert())?;
-    files::remove(&layout.wal_before_revert())?;
-    files::create_dir(&layout.member_before_revert())?;
-    files::write(&layout.last_reverted(), last.to_string().as_bytes())?;
+    layout.files().remove(&layout.member_before_revert())?;
+    layout.files().remove(&layout.wal_before_revert())?;
+    layout.files().create_dir(&layout.member_before_revert())?;
+    layout.files().write(&layout.last_reverted(), last.to_string().as_bytes())?;
     write_marker(data_dir)?;
-    files::rename(&layout.partial_database(), &layout.staged_database())?;
+    layout.files().rename(&layout.partial_database(), &layout.staged_database())?;
     resume(data_dir, layout)
 }
 
 /// Completes a committed conversion, and removes the files of an uncommitted one. Idempotent.
 pub(crate) fn resume(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
+    if is_committed(layout) {
+        // A killed process may not have fsynced its last rename. No later step may become durable without it.
+        for path in [layout.database(), layout.store(), layout.staged_segment()] {
+            if path.parent().is_some_and(Path::exists) {
+                layout.files().sync_parent(&path)?;
+            }
+        }
+    }
     if layout.staged_database().exists() {
         swap_wal(layout, &layout.wal_before_revert())?;
-        files::remove(&data_dir.reserve())?;
+        layout.files().remove(&data_dir.reserve())?;
         let kept = layout.member_before_revert();
-        data_dir.state_paths().filter(|path| path.exists()).try_for_each(|path| files::move_into(&path, &kept))?;
-        files::rename(&layout.staged_database(), &layout.database())?;
+        data_dir
+            .state_paths()
+            .filter(|path| path.exists())
+            .try_for_each(|path| layout.files().move_into(&path, &kept))?;
+        layout.files().rename(&layout.staged_database(), &layout.database())?;
     } else if is_committed(layout) {
         swap_wal(layout, &layout.wal_before_import())?;
-        files::rename(&layout.staged_store(), &layout.store())?;
+        layout.files().rename(&layout.staged_store(), &layout.store())?;
     }
     abort(layout)
 }
@@ -61,7 +72,7 @@ pub(crate) fn abort(layout: &Layout) -> Result<(), Error> {
         return Ok(());
     }
     let staged = [layout.staged_store(), layout.partial_store(), layout.partial_database(), layout.staged_segment()];
-    staged.iter().filter(|path| path.exists()).try_for_each(|path| files::remove(path))
+    staged.iter().filter(|path| path.exists()).try_for_each(|path| layout.files().remove(path))
 }
 
 fn is_committed(layout: &Layout) -> bool {
@@ -75,17 +86,17 @@ fn swap_wal(layout: &Layout, kept: &Path) -> Result<(), Error> {
         // Without either, this isn't the WAL directory with which the conversion started.
         return if kept.exists() { Ok(()) } else { Err(Error::NoWal(dir.clone())) };
     }
-    files::create_dir(kept)?;
-    files::with_extension(dir, "wal")?.iter().try_for_each(|segment| files::move_into(segment, kept))?;
-    files::with_extension(dir, "tmp")?.iter().try_for_each(|path| files::remove(path))?;
-    files::rename(&staged, &dir.join(SegmentName::default().to_string()))
+    layout.files().create_dir(kept)?;
+    files::with_extension(dir, "wal")?.iter().try_for_each(|segment| layout.files().move_into(segment, kept))?;
+    files::with_extension(dir, "tmp")?.iter().try_for_each(|path| layout.files().remove(path))?;
+    layout.files().rename(&staged, &dir.join(SegmentName::default().to_string()))
 }
 
 /// Creates the marker at `member/snap/db`, unless that file exists. Call it once the member has data.
 pub fn write_marker(data_dir: &DataDir) -> Result<(), Error> {
     let path = data_dir.etcd_database();
     if !path.exists() {
-        files::write(&path, marker::CONTENT.as_bytes())?;
+        Files(data_dir.disk()).write(&path, marker::CONTENT.as_bytes())?;
     }
     // Release 90d04af5 ignores the format version, so the marker has to keep it from etcd's entries.
     if marker::is_marker(&path) && data_dir.takeover()?.is_none() { legacy::allow_rollback(data_dir) } else { Ok(()) }

@@ -13,7 +13,7 @@ use quorate_store::{self as store, Bucket, POLICY_KEY};
 use crate::etcd::database::{self, Database};
 use crate::etcd::{Cluster, EtcdDir};
 use crate::segment::SegmentWriter;
-use crate::{Error, Layout, Space, commit, files, legacy};
+use crate::{Error, Layout, Space, commit, legacy};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -84,7 +84,7 @@ impl Import {
         if takeover.is_some() {
             self.write_segment(true)?;
             if !self.source.has_run() && self.source.database.has_policy()? {
-                files::remove(&self.layout.partial_store())?;
+                self.layout.files().remove(&self.layout.partial_store())?;
                 self.write_store(true)?;
             }
         }
@@ -98,7 +98,7 @@ impl Import {
     fn write_segment(&self, is_mixed: bool) -> Result<(), Error> {
         let Self { source, layout, .. } = self;
         let members = source.applied_cluster().conf_state();
-        let mut segment = SegmentWriter::create(&layout.staged_segment(), source.identity, source.applied, members)?;
+        let mut segment = SegmentWriter::create(layout, source.identity, source.applied, members)?;
         let append = |entry| segment.append(entry);
         match is_mixed {
             true => source.raw_entries(append)?,
@@ -159,7 +159,7 @@ pub(crate) fn lock_etcd_database(data_dir: &DataDir, layout: &Layout) -> Result<
             database = %database.display(),
             "etcd was started on this data directory and left an empty database: moving it aside"
         );
-        return files::rename(&database, &database.with_added_extension("empty")).map(|()| None);
+        return layout.files().rename(&database, &database.with_added_extension("empty")).map(|()| None);
     }
     legacy::resume(data_dir, layout)?;
     match (database.exists(), data_dir.has_store()) {
@@ -189,52 +189,48 @@ mod tests {
     use quorate_format::bbolt::RowWriter;
 
     use super::*;
-    use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, crash_after, put, state};
+    use crate::files;
+    use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, power, put, state};
 
     fn killed_member() -> Fixture {
         Fixture::new("3.7.0", 2, &[put(2, 2, "a"), put(2, 3, "b"), put(2, 4, "c"), put(3, 4, "d"), state(5, 9, 3)])
     }
 
-    fn assert_imported(fixture: &Fixture) {
+    #[test]
+    fn import_keeps_term_vote_and_uncommitted_entries() {
+        let fixture = killed_member();
+        fixture.import().unwrap();
         assert_eq!(fixture.quorate_log(), (state(5, 9, 3), vec![put(2, 3, "b"), put(3, 4, "d")]));
-        assert!(fixture.layout.store().exists() && marker::is_marker(&fixture.layout.database()));
     }
 
+    /// An import into a mixed cluster has all steps of a native one, and also records the takeover.
     #[test]
-    fn import_keeps_term_vote_and_uncommitted_entries_after_crash_at_any_rename() {
-        for renames in 0.. {
-            let fixture = killed_member();
-            let outcome = crash_after(renames, || fixture.import());
-            if marker::is_database(&fixture.layout.database()) {
-                assert_eq!(fixture.read().unwrap().last.index, 4, "etcd can start before the commit point");
+    fn import_is_atomic_under_power_failure() {
+        let records = [put(2, 2, "a"), add_learner(2, 3, 9), put(3, 4, "b"), state(5, 9, 3)];
+        let before = Fixture::new("3.6.0", 2, &records);
+        let (log, database) = (before.etcd_log(), fs::read(before.layout.database()).unwrap());
+        let segment = |dir: &Path| fs::read(&files::with_extension(dir, "wal").unwrap()[0]).unwrap();
+        let run = |fixture: &Fixture| fixture.import_with(Some(MIXED));
+        power::cut_everywhere(&before, run, |fixture, has_succeeded| {
+            let (layout, data_dir) = (&fixture.layout, fixture.data_dir());
+            let is_committed = marker::is_marker(&layout.database());
+            if !is_committed {
+                assert!(!has_succeeded);
+                assert_eq!(fixture.etcd_log(), log);
             }
+            // If the import starts over, it is now a native one, which converts the membership change.
             fixture.import().unwrap();
-            assert_imported(&fixture);
-            assert!(marker::is_database(&fixture.layout.database_before_import()));
-            assert_eq!(files::list(&fixture.layout.wal_before_import()).unwrap().len(), 1);
-            if outcome.is_ok() {
-                return assert!(renames >= 5);
-            }
-        }
-    }
-
-    #[test]
-    fn takeover_state_and_format_match_entries_after_crash_at_any_rename() {
-        for renames in 0.. {
-            let fixture = Fixture::new("3.6.0", 1, &[add_learner(2, 2, 9), state(2, 1, 1)]);
-            let outcome = crash_after(renames, || fixture.import_with(Some(MIXED)));
-            let is_committed = marker::is_marker(&fixture.layout.database());
-            fixture.import().unwrap();
-            assert_eq!(fixture.quorate_log().1 == [add_learner(2, 2, 9)], is_committed);
-            let data_dir = DataDir::open(&fixture.layout.data_dir).unwrap();
+            let (state, entries) = fixture.quorate_log();
+            assert_eq!((&state, &entries[1..], entries == log.1), (&log.0, &log.1[1..], is_committed));
+            let (store, _writer) = store::Store::open(&layout.store(), store::Options::default()).unwrap();
+            assert_eq!(store.applied().index, 2);
             assert_eq!(data_dir.takeover().unwrap(), is_committed.then_some(MIXED));
-            assert_eq!(fs::read(data_dir.member().join("format")).unwrap() == b"2\n", is_committed);
+            assert_eq!(fs::read(layout.member().join("format")).is_ok_and(|format| format == b"2\n"), is_committed);
+            assert!(fs::read(layout.database_before_import()).unwrap() == database);
+            assert!(segment(&layout.wal_before_import()) == segment(&before.layout.wal_dir));
             commit::write_marker(&data_dir).unwrap();
             assert_eq!(data_dir.import_record().is_none(), is_committed);
-            if outcome.is_ok() {
-                return assert!(is_committed);
-            }
-        }
+        });
     }
 
     #[test]

@@ -4,18 +4,26 @@ use std::path::{Path, PathBuf};
 
 use quorate_format::data_dir::MEMBER;
 
+use crate::files::Files;
+
 /// The directories of one member.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Layout {
     pub data_dir: PathBuf,
     pub wal_dir: PathBuf,
+    /// The segment size, and the disk for all changes. Only tests replace the defaults.
+    pub(crate) options: quorate_wal::Options,
 }
 
 impl Layout {
     /// Takes the server's `--data-dir` and `--wal-dir`.
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         let wal_dir = wal_dir.map_or_else(|| data_dir.join(MEMBER).join("wal"), Path::to_owned);
-        Self { data_dir: data_dir.to_owned(), wal_dir }
+        Self { data_dir: data_dir.to_owned(), wal_dir, options: quorate_wal::Options::default() }
+    }
+
+    pub(crate) fn files(&self) -> Files<'_> {
+        Files(&*self.options.disk)
     }
 
     pub fn member(&self) -> PathBuf {

@@ -23,25 +23,25 @@ pub fn resume(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
     let wal_dir = &layout.wal_dir;
     if data_dir.has_store() {
         if was_importing || !data_dir.is_initialized() {
-            files::rename(&layout.database(), &layout.database_before_import())?;
+            layout.files().rename(&layout.database(), &layout.database_before_import())?;
         }
     } else if was_importing {
         let kept = layout.wal_before_import();
         let partly_kept = kept.with_added_extension("part");
         // Once `kept` exists, it has all of etcd's segments, and any others are the import's.
         if kept.exists() {
-            files::with_extension(wal_dir, "wal")?.iter().try_for_each(|segment| files::remove(segment))?;
-            files::rename(&kept, &partly_kept)?;
+            files::with_extension(wal_dir, "wal")?.iter().try_for_each(|segment| layout.files().remove(segment))?;
+            layout.files().rename(&kept, &partly_kept)?;
         }
-        files::list(&partly_kept)?.iter().try_for_each(|segment| files::move_into(segment, wal_dir))?;
-        files::remove(&partly_kept)?;
+        files::list(&partly_kept)?.iter().try_for_each(|segment| layout.files().move_into(segment, wal_dir))?;
+        layout.files().remove(&partly_kept)?;
         data_dir.clear_import_record()?;
     } else {
         // 82d7c89 renamed the whole WAL directory.
         let renamed = wal_dir.with_added_extension(PRE_IMPORT_NAME);
         if renamed.exists() && files::list(wal_dir)?.is_empty() {
-            files::remove(&wal_dir.with_added_extension("importing"))?;
-            files::rename(&renamed, wal_dir)?;
+            layout.files().remove(&wal_dir.with_added_extension("importing"))?;
+            layout.files().rename(&renamed, wal_dir)?;
         }
     }
     Ok(())
@@ -64,13 +64,13 @@ mod tests {
             let fixture = Fixture::new("3.7.0", 1, &[put(2, 2, "a")]);
             let (layout, target) = (&fixture.layout, fixture.layout.member().join(kept));
             let segment = files::list(&layout.wal_dir).unwrap().remove(0);
-            files::create_dir(&target).unwrap();
-            files::move_into(&segment, &target).unwrap();
+            layout.files().create_dir(&target).unwrap();
+            layout.files().move_into(&segment, &target).unwrap();
             if kept.starts_with("wal/") {
                 allow_rollback(&DataDir::open(&layout.data_dir).unwrap()).unwrap();
             }
             if kept == "wal/before-import" {
-                files::write(&segment, b"the import's own WAL").unwrap();
+                layout.files().write(&segment, b"the import's own WAL").unwrap();
             }
             fixture.import().unwrap();
             assert_eq!(fixture.quorate_log().1.len(), 1, "{kept}");

@@ -1,42 +1,31 @@
 //! Writes a WAL of one segment, so that one rename puts it in place. etcd and Quorate read the same records.
 
-use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::path::{Path, PathBuf};
 
 use quorate_format::position::Position;
-use quorate_format::wal::{ConfState, Encoder, Entry, Record, Snapshot, State};
+use quorate_format::wal::{ConfState, Entry, Record, State};
 use quorate_member::identity::Identity;
-use rustix::io::Errno;
+use quorate_wal::{FirstSegment, Metadata};
 
-use crate::{Error, files};
+use crate::files::FileWriter;
+use crate::{Error, Layout};
 
-/// Size to which both servers preallocate a segment.
-pub const SEGMENT_BYTES: u64 = 64_000_000;
-
-pub struct SegmentWriter {
-    path: PathBuf,
-    file: BufWriter<File>,
-    encoder: Encoder,
+/// Streams a [`FirstSegment`] to [`Layout::staged_segment`], because the entries may not fit in memory.
+pub struct SegmentWriter<'a> {
+    layout: &'a Layout,
+    out: BufWriter<FileWriter>,
+    segment: FirstSegment,
 }
 
-impl SegmentWriter {
+impl<'a> SegmentWriter<'a> {
     /// Starts a Raft log that continues after `start`, where the membership is `members`.
-    pub fn create(path: &Path, identity: Identity, start: Position, members: ConfState) -> Result<Self, Error> {
-        let file = files::create(path)?;
-        let allocated = match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, SEGMENT_BYTES) {
-            Err(Errno::OPNOTSUPP | Errno::INTR) => file.set_len(SEGMENT_BYTES),
-            allocated => allocated.map_err(Into::into),
-        };
-        allocated.map_err(Error::file(path))?;
-        let mut writer = Self { path: path.to_owned(), file: BufWriter::new(file), encoder: Encoder::new(0) };
-        writer.write(&Record::Crc(0))?;
-        writer.write(&Record::Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id })?;
-        writer.write(&Record::Snapshot(Snapshot::default()))?;
-        if let Position { term, index: index @ 1.. } = start {
-            writer.write(&Record::Snapshot(Snapshot { index, term, conf_state: Some(members) }))?;
-        }
-        Ok(writer)
+    pub fn create(layout: &'a Layout, identity: Identity, start: Position, members: ConfState) -> Result<Self, Error> {
+        let path = layout.staged_segment();
+        let out = layout.files().create(&path)?;
+        out.file.allocate(layout.options.segment_bytes).map_err(Error::file(&path))?;
+        let mut segment = FirstSegment::new(Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id });
+        segment.append_snapshot(start, members);
+        Ok(Self { layout, out: BufWriter::new(out), segment })
     }
 
     pub fn append(&mut self, entry: Entry) -> Result<(), Error> {
@@ -46,15 +35,15 @@ impl SegmentWriter {
     /// Writes the hard state, and makes the segment durable. The state comes last, because replay rejects a commit
     /// index beyond the last entry.
     pub fn finish(mut self, state: State) -> Result<(), Error> {
+        let path = self.layout.staged_segment();
         self.write(&Record::State(state))?;
-        self.file.flush().and_then(|()| self.file.get_ref().sync_all()).map_err(Error::file(&self.path))?;
-        files::sync_parent(&self.path)
+        self.out.flush().and_then(|()| self.out.get_ref().file.sync_all()).map_err(Error::file(&path))?;
+        self.layout.files().sync_parent(&path)
     }
 
     fn write(&mut self, record: &Record) -> Result<(), Error> {
-        let mut frame = Vec::new();
-        self.encoder.append(record, &mut frame);
-        self.file.write_all(&frame).map_err(Error::file(&self.path))
+        self.segment.append(record);
+        self.out.write_all(&self.segment.take()).map_err(Error::file(&self.layout.staged_segment()))
     }
 }
 

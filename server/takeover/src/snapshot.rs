@@ -10,7 +10,7 @@ use quorate_store::{self as store, Bucket, ExportMeta, POLICY_KEY, PreparedSnaps
 use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::{self, Database, DatabaseWriter};
 use crate::etcd::{Cluster, Mismatches, Release, snap};
-use crate::files;
+use crate::files::{self, Files};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -53,7 +53,7 @@ pub fn export(
     receiver: Option<EtcdVersion>,
     is_cancelled: impl Fn() -> bool,
 ) -> Result<raftpb::Snapshot, Error> {
-    let (mut database, mut release) = (DatabaseWriter::create(path)?, None);
+    let (mut database, mut release) = (DatabaseWriter::create(Files::REAL, path)?, None);
     let exported = store.export(
         |exported| exported_cluster(exported).as_ref().map(database::member_rows).unwrap_or_default(),
         |bucket, key, value| {

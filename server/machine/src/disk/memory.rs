@@ -110,13 +110,6 @@ impl MemoryDisk {
         self.state.lock().is_full = is_full;
     }
 
-    /// Creates a hard link.
-    pub fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.state.lock().start_operation(Operation::Create)?;
-        let file = self.file(from)?;
-        self.with_parent_dir(to, |dir, name| dir.insert(name, Node::File(file)))
-    }
-
     /// Sets which sectors reach the disk despite a failed fsync. By default, no sector does.
     pub fn set_survivors(&self, survives: impl FnMut() -> bool + Send + 'static) {
         self.state.lock().survives_failed_sync = Some(Box::new(survives));
@@ -335,6 +328,12 @@ impl Disk for MemoryDisk {
         let file = Arc::new(MemoryFile { content: Mutex::default(), disk: self.state.clone() });
         self.with_parent_dir(path, |dir, name| dir.insert(name, Node::File(file.clone())))?;
         Ok(file)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.state.lock().start_operation(Operation::Create)?;
+        let file = self.file(from)?;
+        self.with_parent_dir(to, |dir, name| dir.insert(name, Node::File(file)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {

@@ -20,6 +20,12 @@ pub use real::RealDisk;
 pub trait Disk: Send + Sync + 'static {
     /// Creates an empty file for reading and writing. Replaces an existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
+    /// Creates a file that doesn't exist yet. Never follows a symbolic link.
+    fn create_new(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        if self.exists(path) { Err(io::ErrorKind::AlreadyExists.into()) } else { self.create(path) }
+    }
+    /// Creates a hard link.
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
     /// Renames a file or directory. Replaces an existing file or empty directory of the new name.

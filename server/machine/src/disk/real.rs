@@ -35,6 +35,15 @@ impl Disk for RealDisk {
         Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
     }
 
+    fn create_new(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        let file = fs::OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(path)?;
+        Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::hard_link(from, to)
+    }
+
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
         Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
@@ -135,7 +144,7 @@ impl File for RealFile {
         match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, size) {
             // Some file systems don't support `fallocate`. Each fsync must then write the block map too, which is
             // slower but equally safe.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.file.set_len(size),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INTR) => self.file.set_len(size),
             other => Ok(other?),
         }
     }

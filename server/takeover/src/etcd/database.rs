@@ -1,7 +1,6 @@
 //! etcd's bbolt database.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +16,8 @@ use serde_json::json;
 
 use super::cluster::parse_id;
 use super::{Cluster, Member, Release};
-use crate::{Error, files};
+use crate::Error;
+use crate::files::{FileWriter, Files};
 
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 /// Since etcd 3.5.
@@ -167,13 +167,13 @@ impl Database {
 /// Writes a new database. Each bucket's rows must come together, in key order.
 pub struct DatabaseWriter<'a> {
     path: &'a Path,
-    rows: RowWriter<BufWriter<File>>,
+    rows: RowWriter<BufWriter<FileWriter>>,
     empty: BTreeSet<Bucket>,
 }
 
 impl<'a> DatabaseWriter<'a> {
-    pub fn create(path: &'a Path) -> Result<Self, Error> {
-        let rows = RowWriter::create(BufWriter::new(files::create(path)?)).map_err(Error::database(path))?;
+    pub fn create(files: Files<'_>, path: &'a Path) -> Result<Self, Error> {
+        let rows = RowWriter::create(BufWriter::new(files.create(path)?)).map_err(Error::database(path))?;
         Ok(Self { path, rows, empty: Bucket::ALL.into() })
     }
 
@@ -183,7 +183,7 @@ impl<'a> DatabaseWriter<'a> {
     }
 
     /// Adds the empty buckets, which etcd needs too. The file isn't fsynced.
-    pub fn finish(self) -> Result<File, Error> {
+    pub fn finish(self) -> Result<FileWriter, Error> {
         let Self { path, mut rows, empty } = self;
         empty.iter().try_for_each(|bucket| rows.begin(bucket.name())).map_err(Error::database(path))?;
         let (file, _) = rows.finish().map_err(Error::database(path))?;

@@ -3,12 +3,13 @@
 use quorate_format::position::Position;
 use quorate_format::wal::{ConfState, Entry, FRAME_OVERHEAD_BYTES_MAX, State};
 use quorate_member::identity::Identity;
+use quorate_wal::SEGMENT_BYTES;
 
 use super::database::Database;
 use super::replay::{AppliedChanges, Replay};
 use super::wal::EtcdWal;
 use super::{Cluster, Member, Mismatches, Release, V2Key, snap};
-use crate::segment::{SEGMENT_BYTES, hard_state};
+use crate::segment::hard_state;
 use crate::{Error, Layout, Space};
 
 /// Number of v2 keys that an error names.

@@ -17,7 +17,7 @@ use super::cluster::parse_id;
 use super::replay::Replay;
 use super::v2_store::{self, V2Store};
 use super::{Cluster, Member, Mismatches, Release};
-use crate::{Error, files};
+use crate::{Error, Layout};
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -82,10 +82,10 @@ pub(crate) fn parse_v2_store(json: &[u8]) -> Option<(Cluster, V2Store)> {
     Some((cluster, store))
 }
 
-pub fn write(snap_dir: &Path, position: Position, cluster: &Cluster, release: Release) -> Result<(), Error> {
+pub fn write(layout: &Layout, position: Position, cluster: &Cluster, release: Release) -> Result<(), Error> {
     let data = to_raft(position, cluster, Some(release)).encode_to_vec();
     let file = snappb::Snapshot { crc: Some(crc32c_append(0, &data)), data: Some(data.into()) };
-    files::write(&path(snap_dir, position), &file.encode_to_vec())
+    layout.files().write(&path(&layout.snap_dir(), position), &file.encode_to_vec())
 }
 
 /// `release` is the cluster version, if the cluster has one.

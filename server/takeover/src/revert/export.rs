@@ -1,23 +1,22 @@
 //! Writes the store as the database of one etcd release.
 
-use std::path::Path;
-
 use quorate_store::{Bucket, Store};
 
 use super::target::Target;
-use crate::Error;
 use crate::etcd::database::{CLUSTER_VERSION, DatabaseWriter, STORAGE_VERSION, member_rows};
 use crate::etcd::{Cluster, Release};
+use crate::{Error, Layout};
 
 /// Writes the database durably. Returns `cluster` with the store's removed members added.
 pub fn write(
     store: &Store,
     mut cluster: Cluster,
     target: Target,
-    path: &Path,
+    layout: &Layout,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Cluster, Error> {
-    let (mut database, mut bytes) = (DatabaseWriter::create(path)?, 0);
+    let path = &layout.partial_database();
+    let (mut database, mut bytes) = (DatabaseWriter::create(layout.files(), path)?, 0);
     let mut put = |bucket: Bucket, key: &[u8], value: &[u8]| {
         bytes += (key.len() + value.len()) as u64;
         progress(bytes);
@@ -36,7 +35,7 @@ pub fn write(
             _ => put(bucket, key, value),
         },
     )?;
-    database.finish()?.sync_all().map_err(Error::file(path))?;
+    database.finish()?.file.sync_all().map_err(Error::file(path))?;
     cluster.removed.extend(exported.removed);
     Ok(cluster)
 }

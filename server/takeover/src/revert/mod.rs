@@ -15,14 +15,14 @@ use quorate_format::position::Position;
 use quorate_member::data_dir::{self, DataDir, RUNNING_FILE};
 use quorate_member::identity::Identity;
 use quorate_store::{self as store, Store};
-use quorate_wal::{self as wal, Wal};
+use quorate_wal::{self as wal, SEGMENT_BYTES, Wal};
 
 use self::target::Target;
 use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::Database;
 use crate::etcd::{Cluster, Release, snap};
 use crate::import::lock_etcd_database;
-use crate::segment::{SEGMENT_BYTES, SegmentWriter, hard_state};
+use crate::segment::{SegmentWriter, hard_state};
 use crate::{Error, Layout, Space, commit, files};
 
 #[derive(Debug)]
@@ -70,22 +70,22 @@ fn convert(
     if let Some(_lock) = lock_etcd_database(data_dir, layout)? {
         return match Database::open(&layout.database())?.release()? {
             Some(found) if target.is_some_and(|target| found > target) => Err(Error::NewerThanTarget(found)),
-            _ => Ok(RevertOutcome::Unchanged),
+            // A killed revert may not have fsynced its last rename.
+            _ => layout.files().sync_parent(&layout.database()).map(|()| RevertOutcome::Unchanged),
         };
     }
     if data_dir.is_removed() || data_dir.loss()?.is_some() {
         return Err(Error::Unusable);
     }
-    if let Some(wal::Metadata { node_id: member_id, cluster_id }) =
-        Wal::owner(&layout.wal_dir, &wal::Options::default())
+    if let Some(wal::Metadata { node_id: member_id, cluster_id }) = Wal::owner(&layout.wal_dir, &layout.options)
         && data_dir.identity()?.is_some_and(|own| own != Identity { cluster_id, member_id })
     {
         return Err(Error::ForeignWal { dir: layout.wal_dir.clone(), member_id });
     }
     let scratch = data_dir.temp_checkpoint_path();
-    files::remove(&scratch)?;
+    layout.files().remove(&scratch)?;
     let staged = stage(data_dir, layout, &scratch, target, progress);
-    files::remove(&scratch)?;
+    layout.files().remove(&scratch)?;
     let (last, outcome) = staged?;
     commit::revert(data_dir, layout, last).map(|()| outcome)
 }
@@ -99,10 +99,10 @@ fn stage(
     target: Option<Release>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(Position, RevertOutcome), Error> {
-    if !Wal::exists(&layout.wal_dir, &wal::Options::default())? {
+    if !Wal::exists(&layout.wal_dir, &layout.options)? {
         return Err(Error::NoWal(layout.wal_dir.clone()));
     }
-    let (wal, recovered, _wal_writer) = Wal::open_without_thread(&layout.wal_dir, wal::Options::default())?;
+    let (wal, recovered, _wal_writer) = Wal::open_without_thread(&layout.wal_dir, layout.options.clone())?;
     let identity = Identity { cluster_id: recovered.metadata.cluster_id, member_id: recovered.metadata.node_id };
     let options = store::Options { compaction_pause: Duration::ZERO, ..store::Options::default() };
     // A copy of a running member may lack the newest SST files. Opening the store would delete the older ones.
@@ -131,7 +131,7 @@ fn stage(
     let total_bytes = store.size().in_use.unsigned_abs();
     // Rows don't fill bbolt's pages: a leaf that is a little larger than a page takes two.
     Space::measure(layout, 2 * total_bytes, SEGMENT_BYTES)?.iter().try_for_each(Space::check)?;
-    let mut segment = SegmentWriter::create(&layout.staged_segment(), identity, applied, cluster.conf_state())?;
+    let mut segment = SegmentWriter::create(layout, identity, applied, cluster.conf_state())?;
     if target.is_mixed {
         let committed = log::copy(&wal, applied.index, last.index, |entry| segment.append(entry))?;
         saved.commit = saved.commit.max(committed).min(last.index);
@@ -142,9 +142,8 @@ fn stage(
     }
     let state = hard_state(saved, identity.member_id, applied, last);
     segment.finish(state)?;
-    let path = layout.partial_database();
-    let cluster = export::write(&store, cluster, target, &path, &mut |bytes| progress(bytes, total_bytes))?;
-    snap::write(&layout.snap_dir(), applied, &cluster, target.cluster_version)?;
+    let cluster = export::write(&store, cluster, target, layout, &mut |bytes| progress(bytes, total_bytes))?;
+    snap::write(layout, applied, &cluster, target.cluster_version)?;
     let (uncommitted_entries, learners) = (last.index.saturating_sub(state.commit), cluster.conf_state().learners);
     let (Target { release: target, is_mixed, .. }, revision) = (target, store.revision());
     let outcome = RevertOutcome::Converted { identity, target, is_mixed, revision, uncommitted_entries, learners };
@@ -202,7 +201,7 @@ mod tests {
     use quorate_proto::served::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
 
     use super::*;
-    use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, crash_after, put, request, state};
+    use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, power, put, request, state};
 
     fn imported(records: &[Record]) -> Fixture {
         let fixture = Fixture::new("3.7.0", 1, records);
@@ -215,22 +214,31 @@ mod tests {
     }
 
     #[test]
-    fn revert_keeps_term_vote_and_uncommitted_entries_after_crash_at_any_rename() {
-        for renames in 0.. {
-            let fixture = imported(&[put(2, 2, "a"), add_learner(2, 3, 9), put(3, 4, "b"), state(5, 9, 3)]);
-            let outcome = crash_after(renames, || revert_to_3_5(&fixture));
-            assert_eq!(marker::is_database(&fixture.layout.database()), outcome.is_ok(), "{outcome:?}");
-            revert_to_3_5(&fixture).unwrap();
+    fn revert_is_atomic_under_power_failure() {
+        let before = imported(&[put(2, 2, "a"), add_learner(2, 3, 9), put(3, 4, "b"), state(5, 9, 3)]);
+        let log = before.quorate_log();
+        let run =
+            |fixture: &Fixture| convert(&fixture.data_dir(), &fixture.layout, Some(Release::V3_5), &mut |_, _| {});
+        power::cut_everywhere(&before, run, |fixture, has_succeeded| {
+            let layout = &fixture.layout;
+            // etcd doesn't resume, so everything must be in place once it finds a database.
+            if !marker::is_database(&layout.database()) {
+                assert!(!has_succeeded && marker::is_marker(&layout.database()));
+                commit::resume(&fixture.data_dir(), layout).unwrap();
+            }
+            if marker::is_marker(&layout.database()) {
+                assert_eq!(fixture.quorate_log(), log);
+                let outcome = run(fixture).unwrap();
+                assert!(matches!(outcome, RevertOutcome::Converted { revision: 2, uncommitted_entries: 1, .. }));
+            }
             let dir = fixture.read().unwrap();
             assert_eq!((dir.identity, dir.release, dir.applied), (IDENTITY, Some(Release::V3_5), Position::new(2, 3)));
             assert_eq!(dir.applied_cluster().conf_state().learners, [9]);
-            fixture.import().unwrap();
-            assert_eq!(fixture.quorate_log(), (state(5, 9, 3), vec![put(3, 4, "b")]));
-            if let Ok(outcome) = outcome {
-                assert!(matches!(outcome, RevertOutcome::Converted { revision: 2, uncommitted_entries: 1, .. }));
-                return assert!(renames >= 5);
-            }
-        }
+            assert_eq!(fixture.etcd_log(), (state(5, 9, 3), vec![put(3, 4, "b")]));
+            assert_eq!(std::fs::read(layout.last_reverted()).unwrap(), b"3:4");
+            assert!(!layout.store().exists() && layout.member_before_revert().join("store").exists());
+            assert_eq!(files::list(&layout.wal_before_revert()).unwrap().len(), 1);
+        });
     }
 
     /// Peers that weren't reverted compare their entries with this member's.

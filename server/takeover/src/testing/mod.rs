@@ -1,13 +1,15 @@
 //! Hand-made etcd directories, for states that a real etcd rarely leaves. The e2e tests use real ones.
 
-use std::cell::Cell;
-use std::io;
+pub mod power;
+
 use std::path::Path;
+use std::sync::Arc;
 
 use prost::Message;
 use quorate_format::bbolt::RowWriter;
 use quorate_format::position::Position;
 use quorate_format::wal::{Encoder, Entry, EntryType, Record, SegmentName, Snapshot, State};
+use quorate_machine::disk::RealDisk;
 use quorate_member::data_dir::DataDir;
 use quorate_member::identity::Identity;
 use quorate_member::takeover::{EtcdVersion, TakeoverState};
@@ -17,10 +19,14 @@ use quorate_wal::{self as wal, Wal};
 use serde_json::{Value, json};
 
 use crate::etcd::{EtcdDir, database};
-use crate::{Error, Import, ImportOptions, Layout, files};
+use crate::files::Files;
+use crate::{Error, Import, ImportOptions, Layout};
 
 pub const IDENTITY: Identity = Identity { cluster_id: 7, member_id: 1 };
 pub const MIXED: TakeoverState = TakeoverState { etcd_version: EtcdVersion::new(3, 6, 8), finalized: None };
+
+const SEGMENT_BYTES: u64 = 4096;
+const REAL: RealDisk = RealDisk { no_fsync: true };
 
 pub struct Fixture {
     pub layout: Layout,
@@ -30,19 +36,24 @@ pub struct Fixture {
 impl Fixture {
     /// Creates a directory whose first entry adds member 1. The database lists only that member.
     pub fn new(version: &str, applied_index: u64, records: &[Record]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let layout = Layout::new(dir.path(), None);
-        files::create_dir(&layout.snap_dir()).unwrap();
+        let fixture = Self::empty();
+        let layout = &fixture.layout;
+        Files::REAL.create_dir(&layout.snap_dir()).unwrap();
         write_database(&layout.database(), version, Position::new(0, applied_index));
-        let fixture = Self { layout, _dir: dir };
         fixture.write_wal(records);
         fixture
     }
 
+    fn empty() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let options = wal::Options { segment_bytes: SEGMENT_BYTES, disk: Arc::new(REAL), ..wal::Options::default() };
+        Self { layout: Layout { options, ..Layout::new(dir.path(), None) }, _dir: dir }
+    }
+
     /// Replaces the WAL. `records` follow the first entry.
     pub fn write_wal(&self, records: &[Record]) {
-        files::remove(&self.layout.wal_dir).unwrap();
-        files::create_dir(&self.layout.wal_dir).unwrap();
+        Files::REAL.remove(&self.layout.wal_dir).unwrap();
+        Files::REAL.create_dir(&self.layout.wal_dir).unwrap();
         let first = [
             Record::Crc(0),
             Record::Metadata { node_id: IDENTITY.member_id, cluster_id: IDENTITY.cluster_id },
@@ -52,11 +63,26 @@ impl Fixture {
         let (mut encoder, mut content) = (Encoder::new(0), Vec::new());
         first.iter().chain(records).for_each(|record| encoder.append(record, &mut content));
         let path = self.layout.wal_dir.join(SegmentName::default().to_string());
-        files::write(&path, &content).unwrap();
+        Files::REAL.write(&path, &content).unwrap();
         if self.layout.store().exists() {
             // Quorate treats a segment below its preallocated size as truncated.
-            std::fs::File::options().write(true).open(path).unwrap().set_len(crate::segment::SEGMENT_BYTES).unwrap();
+            std::fs::File::options().write(true).open(path).unwrap().set_len(SEGMENT_BYTES).unwrap();
         }
+    }
+
+    pub fn data_dir(&self) -> DataDir {
+        DataDir::open_on(self.layout.options.disk.clone(), &self.layout.data_dir).unwrap()
+    }
+
+    /// Returns the hard state and the unapplied entries that etcd would find.
+    pub fn etcd_log(&self) -> (Record, Vec<Record>) {
+        let (dir, mut entries) = (self.read().unwrap(), Vec::new());
+        let collect = |entry| {
+            entries.push(Record::Entry(entry));
+            Ok(())
+        };
+        dir.raw_entries(collect).unwrap();
+        (Record::State(dir.state), entries)
     }
 
     pub fn read(&self) -> Result<EtcdDir, Error> {
@@ -65,7 +91,7 @@ impl Fixture {
 
     pub fn prepare(&self) -> Result<Option<Import>, Error> {
         let options = ImportOptions { max_learners: 1, discard_v2_keys: false };
-        Import::prepare(DataDir::open(&self.layout.data_dir)?, self.layout.clone(), options)
+        Import::prepare(self.data_dir(), self.layout.clone(), options)
     }
 
     pub fn import(&self) -> Result<(), Error> {
@@ -78,7 +104,7 @@ impl Fixture {
 
     /// Returns the hard state and the entries that the server would find.
     pub fn quorate_log(&self) -> (Record, Vec<Record>) {
-        let (wal, _, _writer) = Wal::open_without_thread(&self.layout.wal_dir, wal::Options::default()).unwrap();
+        let (wal, _, _writer) = Wal::open_without_thread(&self.layout.wal_dir, self.layout.options.clone()).unwrap();
         let entries = wal.read(wal.first_index()..u64::MAX, usize::MAX).unwrap().into_iter();
         let records = entries.map(|wal::Entry { kind, position: Position { term, index }, data }| {
             Record::Entry(Entry { entry_type: kind, term, index, data })
@@ -92,7 +118,7 @@ pub fn write_database(path: &Path, version: &str, applied: Position) {
 }
 
 pub fn write_members(path: &Path, version: &str, applied: Position, listed_voters: &[u64], conf_state: &str) {
-    let mut rows = RowWriter::create(files::create(path).unwrap()).unwrap();
+    let mut rows = RowWriter::create(Files::REAL.create(path).unwrap()).unwrap();
     rows.put("cluster", database::CLUSTER_VERSION, version.as_bytes()).unwrap();
     for id in listed_voters {
         rows.put("members", format!("{id:x}").as_bytes(), json!({"id": id}).to_string().as_bytes()).unwrap();
@@ -137,21 +163,4 @@ pub fn state(term: u64, vote: u64, commit: u64) -> Record {
 
 fn entry(entry_type: EntryType, term: u64, index: u64, message: &impl Message) -> Record {
     Record::Entry(Entry { entry_type, term, index, data: message.encode_to_vec().into() })
-}
-
-thread_local! {
-    static RENAMES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
-}
-
-/// Runs `work`, and fails all its renames after the first `renames`.
-pub fn crash_after<T>(renames: usize, work: impl FnOnce() -> T) -> T {
-    RENAMES_LEFT.set(renames);
-    let outcome = work();
-    RENAMES_LEFT.set(usize::MAX);
-    outcome
-}
-
-pub fn crash_point() -> io::Result<()> {
-    RENAMES_LEFT.set(RENAMES_LEFT.get().checked_sub(1).ok_or_else(|| io::Error::other("injected crash"))?);
-    Ok(())
 }
