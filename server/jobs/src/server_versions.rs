@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_consensus as consensus;
 use quorate_member::fetch;
-use quorate_member::version::Version;
+use quorate_member::version::{CURRENT, Release};
 use quorate_tls::net::dial::Dialer;
 use serde::Deserialize;
 
@@ -14,16 +14,13 @@ struct VersionResponse {
 }
 
 /// Returns the server version that this member reports to its peers: etcd's, until a takeover is finalized.
-pub fn own(raft: &consensus::Handle) -> Version {
-    raft.capabilities()
-        .etcd_version
-        .and_then(|version| Version::parse(&version.to_string()))
-        .unwrap_or(Version::CURRENT)
+pub fn own(raft: &consensus::Handle) -> Release {
+    raft.capabilities().etcd_version.map_or(CURRENT, |version| version.release())
 }
 
 /// Fetches all members' server versions concurrently, and lists this member's first. An unreachable member yields
 /// `None`.
-pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Version>> {
+pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Release>> {
     let own_id = raft.identity().member_id;
     let (members, timeout) = (raft.status().members, raft.fetch_timeout());
     let others = members
@@ -36,7 +33,7 @@ pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Ve
 }
 
 /// Tries a member's peer URLs in order, and returns the first version that it gets.
-async fn fetch_member(dial: &Dialer, peer_urls: &[String], timeout: Duration) -> Option<Version> {
+async fn fetch_member(dial: &Dialer, peer_urls: &[String], timeout: Duration) -> Option<Release> {
     for url in peer_urls {
         if let Some(release) = fetch_url(dial, url, timeout).await {
             return Some(release);
@@ -45,8 +42,8 @@ async fn fetch_member(dial: &Dialer, peer_urls: &[String], timeout: Duration) ->
     None
 }
 
-async fn fetch_url(dial: &Dialer, url: &str, timeout: Duration) -> Option<Version> {
+async fn fetch_url(dial: &Dialer, url: &str, timeout: Duration) -> Option<Release> {
     let response = fetch::get(dial, url, "/version", timeout).await?;
     let body: VersionResponse = serde_json::from_slice(response.body()).ok()?;
-    Version::parse(&body.etcdserver)
+    Release::parse_strict(&body.etcdserver)
 }

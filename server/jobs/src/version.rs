@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use quorate_consensus as consensus;
-use quorate_member::takeover::EtcdVersion;
-use quorate_member::version::Version;
+use quorate_member::version::Release;
 use quorate_member::wakeups;
 use quorate_proto::membershippb;
 use quorate_proto::served::etcdserverpb as pb;
@@ -37,7 +36,7 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
             match next {
                 Some(version) => match propose(&raft, version).await {
                     Ok(()) => tracing::info!(
-                        cluster_version = version.short(),
+                        cluster_version = version.to_string(),
                         note = "set cluster version",
                         "cluster version is updated"
                     ),
@@ -68,7 +67,7 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
         if !raft.is_leader() || server_versions::fetch_all(&raft, &dial).await.iter().any(|own| *own != Some(target)) {
             continue;
         }
-        tracing::info!(cluster_version = %target, "the cluster has been downgraded");
+        tracing::info!(cluster_version = %target.version(), "the cluster has been downgraded");
         let request = membershippb::DowngradeInfoSetRequest { enabled: false, ver: String::new() };
         let request = pb::InternalRaftRequest { downgrade_info_set: Some(request), ..Default::default() };
         if let Err(error) = raft.propose(request).await {
@@ -78,16 +77,12 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
 }
 
 /// Returns whether this member could stay in the cluster after a downgrade to `target`.
-pub fn supports_downgrade(raft: &consensus::Handle, target: Version) -> bool {
-    raft.capabilities().etcd_version.is_none() || is_supported_etcd(target)
+pub fn supports_downgrade(raft: &consensus::Handle, target: Release) -> bool {
+    raft.capabilities().etcd_version.is_none() || target.is_supported()
 }
 
-fn is_supported_etcd(version: Version) -> bool {
-    EtcdVersion::parse(&version.to_string()).is_some_and(EtcdVersion::is_supported)
-}
-
-async fn propose(raft: &consensus::Handle, version: Version) -> Result<(), consensus::Error> {
-    let request = membershippb::ClusterVersionSetRequest { ver: version.to_string() };
+async fn propose(raft: &consensus::Handle, version: Release) -> Result<(), consensus::Error> {
+    let request = membershippb::ClusterVersionSetRequest { ver: version.version() };
     let request = pb::InternalRaftRequest { cluster_version_set: Some(request), ..Default::default() };
     raft.propose(request).await.map(drop)
 }
@@ -95,21 +90,21 @@ async fn propose(raft: &consensus::Handle, version: Version) -> Result<(), conse
 /// The committed cluster version and downgrade target.
 #[derive(Debug, Clone, Copy)]
 struct VersionState {
-    cluster: Option<Version>,
+    cluster: Option<Release>,
     /// The target of a downgrade in progress.
-    downgrade: Option<Version>,
+    downgrade: Option<Release>,
 }
 
 impl VersionState {
     fn from_store(store: &Store) -> Self {
         Self {
-            cluster: store.cluster_version().as_deref().and_then(Version::parse),
-            downgrade: store.downgrade().and_then(|downgrade| Version::parse(&downgrade.target_version)),
+            cluster: store.cluster_version().as_deref().and_then(Release::parse_strict),
+            downgrade: store.downgrade().and_then(|downgrade| Release::parse_strict(&downgrade.target_version)),
         }
     }
 
     /// Returns whether the cluster version could change, depending on the other members' server versions.
-    fn may_change(self, own: Version) -> bool {
+    fn may_change(self, own: Release) -> bool {
         match (self.cluster, self.downgrade) {
             (None, _) => true,
             (Some(cluster), Some(target)) => cluster != target,
@@ -119,7 +114,7 @@ impl VersionState {
 
     /// Returns the next cluster version. Returns `None` if it stays the same, or if a member's server version is
     /// unknown.
-    fn next(self, releases: &[Option<Version>]) -> Option<Version> {
+    fn next(self, releases: &[Option<Release>]) -> Option<Release> {
         let Some(cluster) = self.cluster else {
             // A new cluster doesn't wait for members that haven't started. They have to support the version that the
             // others choose.
@@ -128,7 +123,7 @@ impl VersionState {
         let lowest = releases.iter().copied().min().flatten()?;
         match self.downgrade {
             Some(target) => {
-                let is_one_below = |version: Version| version.previous() == Some(target);
+                let is_one_below = |version: Release| version.previous() == Some(target);
                 (is_one_below(cluster) && is_one_below(lowest)).then_some(target)
             }
             None => (cluster < lowest).then_some(lowest),
@@ -137,11 +132,11 @@ impl VersionState {
 
     /// Like [`Self::next`], in a mixed cluster. etcd exits on a cluster version above its own, so a new cluster has
     /// etcd's placeholder 3.0 until all server versions are known. etcd 3.5 also exits on a downgrade to 3.4.
-    fn next_with_etcd(self, releases: &[Option<Version>]) -> Option<Version> {
+    fn next_with_etcd(self, releases: &[Option<Release>]) -> Option<Release> {
         if self.cluster.is_none() && releases.contains(&None) {
-            return Version::parse("3.0");
+            return Some(Release::V3_0);
         }
-        self.next(releases).filter(|next| is_supported_etcd(*next))
+        self.next(releases).filter(|next| next.is_supported())
     }
 }
 
@@ -149,8 +144,8 @@ impl VersionState {
 mod tests {
     use super::*;
 
-    fn version(text: &str) -> Option<Version> {
-        (!text.is_empty()).then(|| Version::parse(text).unwrap())
+    fn version(text: &str) -> Option<Release> {
+        (!text.is_empty()).then(|| Release::parse_strict(text).unwrap())
     }
 
     /// Asserts the next cluster version. An empty string means unknown or none.

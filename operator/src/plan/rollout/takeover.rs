@@ -6,9 +6,10 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
+use quorate_format::version::EtcdVersion;
 use quorate_proto::takeover::{Stage as MemberStage, StatusResponse};
 
-use super::version::{self, Version};
+use super::version;
 use crate::crd::condition::{self, Reason};
 use crate::crd::label::{TAKEOVER_FINALIZE, TAKEOVER_FROM, TAKEOVER_REVERT_IMAGE};
 use crate::crd::status::Phase;
@@ -123,7 +124,7 @@ pub fn revert(world: &World, member: &Member, image: &str) -> Option<Revert> {
     if !is_etcd(world, image) || pods::may_start_empty(member) || Stage::of(world) == Some(Stage::Etcd) {
         return None;
     }
-    let release = etcd_version(world).or_else(|| version::target_version(world, image))?.release();
+    let release = etcd_version(world).or_else(|| version::target_version(world, image))?.release().to_string();
     Some(Revert { image: revert_image(world), release }).filter(|revert| !is_etcd(world, &revert.image))
 }
 
@@ -239,7 +240,7 @@ fn image_of(member: &Member) -> Option<String> {
 }
 
 /// Returns the oldest etcd version that a member runs or follows.
-fn etcd_version(world: &World) -> Option<Version> {
+fn etcd_version(world: &World) -> Option<EtcdVersion> {
     let of = |status: &EndpointStatus| match status.server.as_ref()? {
         Server::Etcd => version::parse(&status.version),
         Server::Quorate(report) => version::parse(&report.etcd_version),

@@ -1,5 +1,7 @@
 //! Chooses the members' image, and enforces etcd's version skew rules.
 
+use quorate_format::version::EtcdVersion;
+
 use super::{takeover, update};
 use crate::desired;
 use crate::observe::{EtcdState, World, pod};
@@ -57,48 +59,28 @@ pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
     })
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Version {
-    major: u32,
-    pub minor: u32,
-    patch: u32,
-}
-
-impl Version {
-    /// Returns `X.Y`.
-    pub fn release(self) -> String {
-        format!("{}.{}", self.major, self.minor)
-    }
-}
-
-impl std::fmt::Display for Version {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(out, "{}.{}.{}", self.major, self.minor, self.patch)
-    }
-}
-
-pub(super) fn parse(text: &str) -> Option<Version> {
+pub(super) fn parse(text: &str) -> Option<EtcdVersion> {
     let mut numbers = text.trim_start_matches('v').split('.').map(str::parse);
-    let version = Version { major: numbers.next()?.ok()?, minor: numbers.next()?.ok()?, patch: numbers.next()?.ok()? };
+    let version = EtcdVersion::new(numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?);
     numbers.next().is_none().then_some(version)
 }
 
 /// Returns the image's version, if known: from the tag if that starts with an etcd version, and otherwise from
 /// `spec.version`.
-pub(super) fn target_version(world: &World, image: &str) -> Option<Version> {
+pub(super) fn target_version(world: &World, image: &str) -> Option<EtcdVersion> {
     let tag = image.rsplit_once(':').and_then(|(_, tag)| parse_tag(tag)).filter(|version| version.major == 3);
     tag.or_else(|| parse(world.cluster.spec.version.as_ref()?))
 }
 
 /// Parses the version in a tag such as `v3.7.3` or `3.7.3-amd64`.
-fn parse_tag(tag: &str) -> Option<Version> {
+fn parse_tag(tag: &str) -> Option<EtcdVersion> {
     let numbers = tag.strip_prefix('v').unwrap_or(tag);
     let end = numbers.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(numbers.len());
     parse(numbers.get(..end)?)
 }
 
 /// Returns the oldest version that a member runs.
-fn oldest_running(world: &World) -> Option<Version> {
+fn oldest_running(world: &World) -> Option<EtcdVersion> {
     let observed = match &world.etcd {
         EtcdState::Available(view) => view.statuses.values().filter_map(|status| parse(&status.version)).min(),
         EtcdState::NoMembers | EtcdState::Unavailable(_) => None,

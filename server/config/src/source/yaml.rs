@@ -6,6 +6,7 @@
 //! strings.
 //!
 //! The parser must be a port of libyaml, as etcd's is. Strict YAML 1.2 parsers reject files that etcd accepts.
+//! granit-parser, for one, would supply positions, but rejects a comment right after a quote: `name: 'a'# b`.
 
 use std::cell::Cell;
 use std::fmt;

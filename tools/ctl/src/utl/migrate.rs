@@ -11,6 +11,7 @@ use std::path::Path;
 use quorate_client::failure::Failure;
 use quorate_client::go;
 use quorate_client::log::{info, line, warn};
+use quorate_format::version::Release;
 
 use super::rewrite::{Database, MetaRow};
 use super::{UtlContext, failed, source};
@@ -18,8 +19,8 @@ use super::{UtlContext, failed, source};
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 const TERM: &[u8] = b"term";
 /// Oldest supported target. Its databases have no storage version.
-const OLDEST: Version = Version { major: 3, minor: 5 };
-const NEWEST: Version = Version { major: 3, minor: 7 };
+const OLDEST: Release = Release::V3_5;
+const NEWEST: Release = Release::V3_7;
 
 /// Migrates schema of etcd data dir files to make them compatible with different etcd version
 ///
@@ -37,21 +38,9 @@ pub(super) struct Migrate {
     force: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Version {
-    major: u64,
-    minor: u64,
-}
-
-impl std::fmt::Display for Version {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}.{}", self.major, self.minor)
-    }
-}
-
 impl Migrate {
     pub(super) fn run(self, session: &UtlContext) -> Result<(), Failure> {
-        let target = Version::parse_target(&self.target_version).map_err(Failure::bad_args)?;
+        let target = parse_target(&self.target_version).map_err(Failure::bad_args)?;
         source::check_format(Path::new(&self.data_dir)).map_err(failed)?;
         let database = Database::open(&self.data_dir, session.lock_timeout).map_err(failed)?;
         let current = storage_version(&database).inspect_err(|_| {
@@ -86,34 +75,28 @@ impl Migrate {
     }
 }
 
-impl Version {
-    fn parse_target(text: &str) -> Result<Self, String> {
-        let (major, minor) = text.split_once('.').filter(|(_, minor)| !minor.contains('.')).ok_or_else(|| {
-            format!("wrong target version format, expected \"X.Y\", got {}", go::quote(text.as_bytes()))
-        })?;
-        let part = |text: &str| {
-            let number = go::parse_int(text, 10).map_err(|error| error.to_string())?;
-            u64::try_from(number).map_err(|_| format!("{text} is negative"))
-        };
-        let parsed = part(major).and_then(|major| Ok(Self { major, minor: part(minor)? }));
-        let target = parsed.map_err(|error| format!("failed to parse target version: {error}"))?;
-        if target < OLDEST {
-            return Err(format!("target version \"{target}\" not supported. Minimal \"{OLDEST}\""));
-        }
-        Ok(target)
+fn parse_target(text: &str) -> Result<Release, String> {
+    let (major, minor) = text
+        .split_once('.')
+        .filter(|(_, minor)| !minor.contains('.'))
+        .ok_or_else(|| format!("wrong target version format, expected \"X.Y\", got {}", go::quote(text.as_bytes())))?;
+    let part = |text: &str| {
+        let number = go::parse_int(text, 10).map_err(|error| error.to_string())?;
+        u64::try_from(number).map_err(|_| format!("{text} is negative"))
+    };
+    let parsed = part(major).and_then(|major| Ok(Release { major, minor: part(minor)? }));
+    let target = parsed.map_err(|error| format!("failed to parse target version: {error}"))?;
+    if target < OLDEST {
+        return Err(format!("target version \"{target}\" not supported. Minimal \"{OLDEST}\""));
     }
-
-    /// Parses a stored version, such as `3.6.0`.
-    fn parse_stored(text: &[u8]) -> Option<Self> {
-        let mut parts = std::str::from_utf8(text).ok()?.split('.');
-        Some(Self { major: parts.next()?.parse().ok()?, minor: parts.next()?.parse().ok()? })
-    }
+    Ok(target)
 }
 
-fn storage_version(database: &Database) -> Result<Version, String> {
+fn storage_version(database: &Database) -> Result<Release, String> {
     if let Some(stored) = database.meta(STORAGE_VERSION)? {
         let text = || go::quote(&stored);
-        return Version::parse_stored(&stored).ok_or_else(|| format!("the storage version {} can't be read", text()));
+        let release = str::from_utf8(&stored).ok().and_then(Release::parse);
+        return release.ok_or_else(|| format!("the storage version {} can't be read", text()));
     }
     // A database without a storage version is from etcd 3.5 if it has a term, which 3.5 writes at its first snapshot.
     match database.meta(TERM)? {
@@ -123,7 +106,7 @@ fn storage_version(database: &Database) -> Result<Version, String> {
 }
 
 /// Returns the versions to migrate to, one after another. The target is the last.
-fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
+fn steps(current: Release, target: Release) -> Result<Vec<Release>, String> {
     if current.major != target.major {
         return Err("changing major storage version is not supported".to_owned());
     }
@@ -131,7 +114,7 @@ fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
     let mut at = current;
     while at != target {
         let is_upgrade = at < target;
-        let next = Version { minor: if is_upgrade { at.minor + 1 } else { at.minor - 1 }, ..at };
+        let next = Release { minor: if is_upgrade { at.minor + 1 } else { at.minor - 1 }, ..at };
         let newer = at.max(next);
         if newer > NEWEST || newer <= OLDEST {
             return Err(format!("version \"{newer}.0\" is not supported"));
@@ -187,7 +170,7 @@ mod tests {
             ("a.b", "failed to parse target version: strconv.ParseInt: parsing \"a\": invalid syntax"),
             ("3.4", "target version \"3.4\" not supported. Minimal \"3.5\""),
         ] {
-            assert_eq!(Version::parse_target(text).unwrap_err(), reason);
+            assert_eq!(parse_target(text).unwrap_err(), reason);
         }
     }
 }

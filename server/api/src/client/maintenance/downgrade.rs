@@ -2,7 +2,7 @@
 //!
 //! This only proposes the target version. A job in `quorate_jobs` then lowers the cluster's version.
 
-use quorate_member::version::Version;
+use quorate_member::version::Release;
 use quorate_proto::membershippb;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::downgrade_request::DowngradeAction;
@@ -37,19 +37,22 @@ pub async fn downgrade(member: &Member, request: &pb::DowngradeRequest) -> Resul
         }
         Err(_) => return Err(status::unknown_method()),
     };
-    Ok(current.short())
+    Ok(current.to_string())
 }
 
-fn parse_target(text: &str) -> Result<Version, Status> {
-    Version::parse(text).ok_or_else(|| status::downgrade(DowngradeRefusal::Format))
+fn parse_target(text: &str) -> Result<Release, Status> {
+    Release::parse_strict(text).ok_or_else(|| status::downgrade(DowngradeRefusal::Format))
 }
 
-fn cluster_version(member: &Member) -> Result<Version, Status> {
+fn cluster_version(member: &Member) -> Result<Release, Status> {
     let current = member.store().cluster_version();
-    current.as_deref().and_then(Version::parse).ok_or_else(|| status::downgrade(DowngradeRefusal::VersionUnknown))
+    current
+        .as_deref()
+        .and_then(Release::parse_strict)
+        .ok_or_else(|| status::downgrade(DowngradeRefusal::VersionUnknown))
 }
 
-async fn validate(member: &Member, target: Version) -> Result<(), Status> {
+async fn validate(member: &Member, target: Release) -> Result<(), Status> {
     member.raft().read_barrier().await.map_err(status::raft)?;
     if cluster_version(member)?.previous() != Some(target) || !quorate_jobs::supports_downgrade(member.raft(), target) {
         return Err(status::downgrade(DowngradeRefusal::Target));
@@ -63,7 +66,7 @@ async fn validate(member: &Member, target: Version) -> Result<(), Status> {
 async fn enable(member: &Member, version: &str) -> Result<(), Status> {
     let target = parse_target(version)?;
     validate(member, target).await?;
-    propose(member, membershippb::DowngradeInfoSetRequest { enabled: true, ver: target.to_string() }).await
+    propose(member, membershippb::DowngradeInfoSetRequest { enabled: true, ver: target.version() }).await
 }
 
 async fn cancel(member: &Member) -> Result<(), Status> {
