@@ -18,6 +18,7 @@
 #   make cargo          runs cargo, for example with ARGS="test -p quorate-consensus"
 #   make fuzz           fuzzes each parser of untrusted input for a minute
 #   make simulate       simulates clusters under fault injection until Ctrl-C; ARGS="--seeds 1000" sets a limit
+#   make simulate-raft  simulates the Raft of mixed clusters with etcd's Raft library, for 10,000 seeds
 #   make mutants        injects bugs into a copy of the server, and reports which ones the simulator catches
 #   make release        builds packages, archives, images and charts in bin/release/;
 #                       TARGETS=x86_64 or TARGETS=aarch64 for one architecture
@@ -38,7 +39,7 @@ test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kube
 BENCH ?= side-by-side
 
 .PHONY: build pgo images run demo test test-all verify advisories fix compatibility docs pictures cargo
-.PHONY: fuzz simulate mutants release publish bench
+.PHONY: fuzz simulate simulate-raft mutants release publish bench
 
 build:
 	@$(NEED) build
@@ -109,6 +110,11 @@ simulate:
 	@$(NEED) build
 	@cargo build --workspace --bin quorate-simulator
 	@"$(DEBUG)/quorate-simulator" $(ARGS)
+
+simulate-raft:
+	@$(NEED) build go
+	@$(XTASK) tools raft
+	@cargo run --package quorate-raft-simulator -- $(or $(ARGS),--seeds 10000)
 
 release:
 	@$(NEED) packaging

@@ -24,6 +24,8 @@ jobs:
             arguments: --seeds 10000 --first ${{ github.run_number }}0000
           - target: simulate
             arguments: --takeover --seeds 10000 --first ${{ github.run_number }}0000
+          - target: simulate-raft
+            arguments: --seeds 10000 --seed ${{ github.run_number }}0000
           - target: mutants
           - target: advisories
           - target: fuzz

@@ -61,7 +61,11 @@ impl Fixture {
 
     pub async fn start_with(&self, wal: Wal, election: Duration) -> Handle {
         let (store, writer) = Store::open(&self.dir.path().join("store"), store::Options::default()).unwrap();
-        let options = Options {
+        crate::start(self.options(election), wal, store, writer).await.unwrap()
+    }
+
+    pub fn options(&self, election: Duration) -> Options {
+        Options {
             identity: Identity { cluster_id: 1, member_id: OWN_ID },
             heartbeat: Duration::from_millis(100),
             election,
@@ -76,8 +80,7 @@ impl Fixture {
             observer: Arc::new(NoopObserver),
             rules: ReconfigOptions { strict: true, max_learners: 1 },
             was_forced: false,
-        };
-        crate::start(options, wal, store, writer).await.unwrap()
+        }
     }
 }
 

@@ -8,14 +8,14 @@ use crate::paths::Paths;
 use crate::run::{self, Failure};
 use crate::{build, sources};
 
-/// Builds the simulator with the file contents in `contents`, keyed by path relative to the checkout. Returns the
+/// Builds a simulator with the file contents in `contents`, keyed by path relative to the checkout. Returns the
 /// binary's path.
-pub fn build(paths: &Paths, contents: &BTreeMap<PathBuf, String>) -> Result<PathBuf, Failure> {
+pub fn build(paths: &Paths, contents: &BTreeMap<PathBuf, String>, binary: &str) -> Result<PathBuf, Failure> {
     let dir = paths.cache.join("mutants");
     // Use a separate target directory, or cargo would confuse the copy's crates with the checkout's.
     let copy = Paths { checkout: dir.join("source"), cache: paths.cache.clone(), target: dir.join("target") };
     update(&paths.checkout, &copy.checkout, contents)?;
-    let arguments = ["build", "--workspace", "--message-format=json-render-diagnostics", "--bin", "quorate-simulator"];
+    let arguments = ["build", "--workspace", "--message-format=json-render-diagnostics", "--bin", binary];
     let messages = run::output(run::cargo(&copy, &arguments))?;
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }

@@ -37,8 +37,15 @@ pub fn run(paths: &Paths, arguments: &Arguments) -> Result<(), Failure> {
         return Err(Failure(format!("no mutant has the name {unknown}")));
     }
     names.retain(|name| only.is_empty() || only.contains(name));
-    let binary = copy::build(paths, &contents)?;
-    trial::run(&binary, &names, Duration::from_secs(60 * minutes))
+    let (raft, server): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.starts_with(trial::RAFT_PREFIX));
+    let mut outcome = Ok(());
+    for (simulator, names) in [("quorate-raft-simulator", raft), ("quorate-simulator", server)] {
+        if !names.is_empty() {
+            let binary = copy::build(paths, &contents, simulator)?;
+            outcome = outcome.and(trial::run(&binary, &names, Duration::from_secs(60 * minutes)));
+        }
+    }
+    outcome
 }
 
 /// Returns an error message for each mutant that no longer applies to the source.

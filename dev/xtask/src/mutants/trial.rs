@@ -16,8 +16,10 @@ use crate::run::Failure;
 
 /// Maximum number of characters to print of a violation.
 const FINDING_LENGTH: usize = 160;
-/// Marks the mutants of code that only a mixed cluster runs.
-const TAKEOVER_PREFIX: &str = "takeover-";
+/// Marks the mutants that `dev/raft-simulator` runs.
+pub const RAFT_PREFIX: &str = "raft-";
+/// The simulator's flag for the mutants with each prefix. etcd's nodes have no mutants, and would only hide ours.
+const FLAGS: [(&str, &str); 2] = [("takeover-", "--takeover"), (RAFT_PREFIX, "--no-etcd")];
 
 /// A seed that detects a mutant, and the violation that it reports.
 struct Detection {
@@ -32,7 +34,7 @@ pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Fai
     let mut found = 0;
     for name in names {
         let started = Instant::now();
-        let flag = name.starts_with(TAKEOVER_PREFIX).then_some("--takeover");
+        let flag = FLAGS.iter().find_map(|(prefix, flag)| name.starts_with(prefix).then_some(*flag));
         let trial = search(|mutant, seed| simulate(binary, flag, mutant, seed), name, timeout);
         let seconds = started.elapsed().as_secs();
         found += usize::from(trial.is_some());
@@ -43,7 +45,7 @@ pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Fai
         println!("{name:width$}  {seed:>6}  {seconds:>7}  {finding}");
     }
     println!("to see the events of a finding: {MUTANT_ENV}=MUTANT {} --seed SEED --trace", binary.display());
-    println!("for a mutant named {TAKEOVER_PREFIX}*, add --takeover");
+    FLAGS.iter().for_each(|(prefix, flag)| println!("for a mutant named {prefix}*, add {flag}"));
     println!("{found} of {} mutants found", names.len());
     if found == names.len() { Ok(()) } else { Err(Failure("the simulator has missed a mutant".into())) }
 }

@@ -46,9 +46,11 @@ impl Group {
 }
 
 /// All Go groups in the order in which they are built, the quickest first.
-const GROUPS: [Group; 13] = [
+const GROUPS: [Group; 14] = [
     // Our program around the bbolt library. Keep its version equal to that in the module `etcd`.
     Group { name: "bbolt", module: "bbolt", tools: &[("bbolt-exercise", "quorate.test/tools/bbolt")] },
+    // The same for etcd's Raft library.
+    Group { name: "raft", module: "raft", tools: &[("raft-nodes", "quorate.test/tools/raft")] },
     Group { name: "mixin", module: "mixin", tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")] },
     // Our wrapper around the kstatus library.
     Group { name: "kstatus", module: "kubernetes", tools: &[("kstatus", "quorate.test/tools/kubernetes/kstatus")] },

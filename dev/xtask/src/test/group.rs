@@ -17,7 +17,7 @@ use crate::run::Failure;
 /// The binaries that have unit tests.
 const TESTED_BINARIES: [&str; 3] = ["etcdutl", "quorate-bench", "xtask"];
 /// The groups of tools that `make test` builds.
-const BASIC_TOOLS: [&str; 2] = ["bbolt", "etcd"];
+const BASIC_TOOLS: [&str; 3] = ["bbolt", "raft", "etcd"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Group {
@@ -30,7 +30,7 @@ pub enum Group {
     /// Both `simulation-basic` and `simulation-extra`.
     Simulation,
     /// The quick tests of the e2e suites `server` and `compat` that any user can run. They need our binaries and
-    /// etcd's.
+    /// etcd's. Also the simulations with etcd's Raft library.
     ProcessesBasic,
     /// The other tests of these suites, and the ignored unit tests. They are slow, or need root, a browser or other
     /// tools.
@@ -78,7 +78,8 @@ impl Group {
             Group::InProcess => &["bbolt", "released", "store", "wal"],
             Group::SimulationBasic | Group::SimulationExtra | Group::Simulation => &["seeds"],
             Group::Smoke => &["server", "compat", "operator", "install"],
-            Group::ProcessesBasic | Group::ProcessesExtra | Group::Processes => &["server", "compat"],
+            Group::ProcessesBasic | Group::Processes => &["server", "compat", "etcd_raft"],
+            Group::ProcessesExtra => &["server", "compat"],
             Group::Kubernetes => &["operator"],
             Group::Install => &["install"],
             Group::Release => &["install", "release"],

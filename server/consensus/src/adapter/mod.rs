@@ -12,6 +12,7 @@ use futures::Stream;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::impls::OneshotResponder;
+use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, ClientWriteResult, Precondition, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
@@ -26,10 +27,10 @@ use tokio::sync::oneshot;
 use crate::error::{Error, StartError};
 use crate::membership::change::Refusal;
 use crate::options::Options;
-use crate::storage::checkpoint::Snapshot;
+use crate::storage::checkpoint::{Snapshot, SnapshotDir};
 use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::StateMachine;
-use crate::transport::{NO_MEMBER, Transport};
+use crate::transport::NO_MEMBER;
 use crate::types;
 use crate::types::{LogId, Peer, Proposal, Reply, StoredMembership, TypeConfig, Vote};
 
@@ -49,7 +50,7 @@ pub struct Adapter {
 impl Adapter {
     pub async fn start(
         options: &Options,
-        transport: Transport,
+        transport: impl RaftNetworkFactory<TypeConfig, Network: NetSnapshot<TypeConfig, SnapshotData = SnapshotDir>>,
         log: LogStore,
         machine: StateMachine,
     ) -> Result<Self, StartError> {

@@ -100,8 +100,7 @@ impl Driver {
 
     /// A member learns of the finalization only from the peers that its log names.
     fn is_replicated_to_all(&self, index: u64) -> bool {
-        self.raft.active_followers().filter(|(_, progress)| progress.matched >= index).count() + 1
-            == self.raft.members().len()
+        self.raft.active_followers().filter(|(_, progress)| progress.matched >= index).count() + 1 == self.members.len()
     }
 
     /// Follows upgrades and downgrades of the etcd members. The cluster version never exceeds any member's version, so
@@ -124,7 +123,7 @@ impl Driver {
     /// Returns `None` if a member hasn't been seen since the start.
     fn all_peers(&self) -> Option<Vec<PeerInfo>> {
         let (peers, own_id) = (self.transport.peers(), self.startup.options().identity.member_id);
-        let others = self.raft.members().iter().filter(|member| member.id != own_id);
+        let others = self.members.iter().filter(|member| member.id != own_id);
         others.map(|member| peers.get(&member.id).copied()).collect()
     }
 }

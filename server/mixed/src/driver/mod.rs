@@ -16,8 +16,8 @@ use bytes::Bytes;
 use quorate_consensus::{self as consensus, Handle, Startup, Status, Timing};
 use quorate_format::position::Position;
 use quorate_member::{data_dir, termination_log};
-use quorate_store::apply::Response;
-use quorate_store::{self as store};
+use quorate_raft::{Log, Members, Raft, Settings};
+use quorate_store::{self as store, apply::Response};
 use quorate_wal::{self as wal, Entry, EntryKind};
 pub use requests::Reply;
 use requests::Requests;
@@ -29,7 +29,6 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::engine::MixedEngine;
-use crate::raft::{Log, Raft, Settings};
 use crate::rafthttp::{self, Event, Transport};
 use crate::{Protocol, apply, compare};
 
@@ -98,6 +97,8 @@ pub struct Report {
 
 struct Driver {
     raft: Raft,
+    /// As of the last applied entry.
+    members: Vec<consensus::Member>,
     startup: Startup,
     handle: Handle,
     storage: Storage,
@@ -159,7 +160,8 @@ fn spawn(
     let (store, dial, state) = (storage.store.clone(), options.dial.clone(), storage.state.subscribe());
     let election_ticks = (election.div_duration_f64(heartbeat).round() as u32).max(2);
     let settings = Settings { id: identity.member_id, election_ticks, pre_vote };
-    let raft = Raft::new(settings, storage.wal.state().unwrap_or_default(), log, storage.members()?);
+    let members = storage.members()?;
+    let raft = Raft::new(settings, storage.wal.state().unwrap_or_default(), log, raft_members(&members));
     tracing::info!(etcd_version = %storage.state().etcd_version, "using etcd's peer protocol until the takeover is finalized");
 
     let ((event_sender, events), (command_sender, commands)) =
@@ -192,6 +194,7 @@ fn spawn(
     let handle = startup.serve_with(Arc::new(engine));
     let mut driver = Driver {
         raft,
+        members,
         startup,
         handle: handle.clone(),
         storage,
@@ -217,6 +220,10 @@ fn spawn(
         report.send_modify(|report| report.failure = outcome.err().map(|error| termination_log::chain(&error)));
     });
     Ok((handle, Protocol::Mixed(transport, digests)))
+}
+
+fn raft_members(members: &[consensus::Member]) -> Members {
+    members.iter().map(|member| (member.id, !member.is_learner)).collect()
 }
 
 impl Driver {

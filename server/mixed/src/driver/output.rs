@@ -1,13 +1,13 @@
 //! Performs Raft's actions, applies its committed entries, and publishes its state.
 
 use quorate_consensus::{self as consensus, Status};
+use quorate_raft::Action;
 use quorate_store::PreparedSnapshot;
 use quorate_wal::{HardState, completion};
 
 use super::storage::Outcomes;
-use super::{Driver, Error};
+use super::{Driver, Error, raft_members};
 use crate::message::{Message, entry_to_wire};
-use crate::raft::Action;
 
 impl Driver {
     /// `snapshot` belongs to the message that was just stepped.
@@ -99,8 +99,9 @@ impl Driver {
         let applied = self.storage.store.applied();
         let members = self.storage.members()?;
         // Recovery and `etcdutl` read the members from the store alone.
-        self.is_flush_due |= members != self.raft.members();
-        self.raft.on_applied(applied.index, members);
+        self.is_flush_due |= members != self.members;
+        self.raft.on_applied(applied.index, raft_members(&members));
+        self.members = members;
         // In this order, so that a caller sees the membership that results from its request.
         self.publish();
         self.startup.publish_applied(applied);
@@ -131,7 +132,7 @@ impl Driver {
             report.voters = followers().filter(|(_, progress)| progress.is_voter).map(|(id, _)| id).collect();
             false
         });
-        let (leader, term, members) = (self.raft.leader(), self.raft.term(), self.raft.members());
+        let (leader, term, members) = (self.raft.leader(), self.raft.term(), &self.members[..]);
         let own_id = self.startup.options().identity.member_id;
         let (is_new_leader, has_new_members) =
             ((leader, term) != (self.status.leader, self.status.term), members != self.status.members);

@@ -9,6 +9,7 @@ use quorate_format::position::Position;
 use quorate_machine::threads::{self, DedicatedThread};
 use quorate_member::data_dir::DataDir;
 use quorate_member::takeover::TakeoverState;
+use quorate_raft::Log;
 use quorate_store::apply::Response;
 use quorate_store::{PreparedSnapshot, Store, Writer};
 use quorate_wal::{Entry, Wal};
@@ -17,7 +18,6 @@ use tokio::sync::{Mutex, watch};
 use super::Error;
 use crate::apply::{Applier, Settings};
 use crate::compare::Digests;
-use crate::raft::Log;
 
 /// Limits of the entries that are read or applied at once. Decoding can make a transaction a hundred times larger.
 const BATCH_ENTRIES: u64 = 4096;

@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_consensus::Member;
 use quorate_format::position::Position;
 use quorate_wal::{Entry, EntryKind};
 
 use super::progress::{Progress, Transmission};
-use super::{Action, Raft, Role};
+use super::{Action, Members, Raft, Role};
 use crate::message::{Kind, Message};
 
 /// Members batch their reads, so only retries can reach this limit.
@@ -37,10 +36,10 @@ struct Transfer {
 }
 
 impl Leader {
-    pub(super) fn set_members(&mut self, members: &[Member], last: u64) {
-        self.progress.retain(|id, _| members.iter().any(|member| member.id == *id));
-        for member in members {
-            self.progress.entry(member.id).or_insert_with(|| Progress::new(last)).is_voter = !member.is_learner;
+    pub(super) fn set_members(&mut self, members: &Members, last: u64) {
+        self.progress.retain(|id, _| members.contains_key(id));
+        for (&id, &is_voter) in members {
+            self.progress.entry(id).or_insert_with(|| Progress::new(last)).is_voter = is_voter;
         }
     }
 
@@ -86,6 +85,7 @@ impl Raft {
     }
 
     pub(super) fn become_leader(&mut self) {
+        debug_assert!(self.vote == self.settings.id, "a leader has voted for itself");
         let last = self.log.last().index;
         let mut leader = Leader { first_index: last + 1, ..Leader::default() };
         leader.set_members(&self.members, last);
@@ -160,6 +160,11 @@ impl Raft {
     }
 
     fn append(&mut self, kind: EntryKind, data: Bytes) {
+        debug_assert!(self.voters().contains(&self.settings.id), "only a voter creates entries");
+        debug_assert!(
+            kind == EntryKind::Normal || self.log.term_of(self.log.commit()) == Some(self.term),
+            "a leader commits in its term before it changes the membership"
+        );
         let index = self.log.last().index + 1;
         let entry = Entry { kind, position: Position::new(self.term, index), data };
         self.log.push(&entry);

@@ -53,6 +53,7 @@ impl Progress {
 
     /// Returns what to send next, and records it as sent.
     pub fn next(&mut self, log: &Log) -> Option<Transmission> {
+        debug_assert!(self.matched.max(self.sent) <= log.last().index, "a leader never shortens its log");
         let is_probe_due = std::mem::take(&mut self.is_probe_due) && self.mode != Mode::Snapshot;
         let Some(previous) = log.term_of(self.sent).map(|term| Position::new(term, self.sent)) else {
             // A snapshot is expensive, so it needs a sign of life.

@@ -4,21 +4,23 @@
 //! - [`election`], [`follower`], [`leader`]: the roles.
 //! - [`log`]: the terms and sizes of the WAL's entries.
 //! - [`progress`]: what a leader knows about one member.
+//! - [`message`]: what members exchange.
+//!
+//! Only mixed clusters run it. docs/internals/mixed-raft.md describes its tests. This crate is internal to Quorate's
+//! binaries.
 
 mod election;
 mod follower;
 mod leader;
 mod log;
+pub mod message;
 mod progress;
-#[cfg(test)]
-mod simulation;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use leader::Leader;
 pub use log::Log;
-use quorate_consensus::Member;
 use quorate_format::position::Position;
 use quorate_wal::{Entry, EntryKind, HardState};
 
@@ -32,11 +34,14 @@ pub struct Raft {
     role: Role,
     log: Log,
     /// As of the last applied entry.
-    members: Vec<Member>,
+    members: Members,
     /// Ticks since the last leader contact, granted vote or campaign.
     idle_ticks: u32,
     actions: Vec<Action>,
 }
+
+/// Each member's ID, and whether it is a voter.
+pub type Members = BTreeMap<u64, bool>;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
@@ -90,7 +95,7 @@ pub enum Action {
 }
 
 impl Raft {
-    pub fn new(settings: Settings, saved: HardState, log: Log, members: Vec<Member>) -> Self {
+    pub fn new(settings: Settings, saved: HardState, log: Log, members: Members) -> Self {
         let HardState { term, vote, .. } = saved;
         let role = Role::Follower { leader: 0 };
         let mut raft = Self { settings, term, vote, role, log, members, idle_ticks: 0, actions: Vec::new() };
@@ -120,10 +125,6 @@ impl Raft {
 
     pub fn log(&self) -> &Log {
         &self.log
-    }
-
-    pub fn members(&self) -> &[Member] {
-        &self.members
     }
 
     /// Advances the timers by one heartbeat interval.
@@ -185,7 +186,7 @@ impl Raft {
     }
 
     /// Records that the store has applied the log through `index`, and then has these `members`.
-    pub fn on_applied(&mut self, index: u64, members: Vec<Member>) {
+    pub fn on_applied(&mut self, index: u64, members: Members) {
         self.log.mark_applied(index);
         if self.members != members {
             self.members = members;
@@ -206,6 +207,7 @@ impl Raft {
     /// Returns the I/O that the inputs since the last call require. A leader batches its messages until now.
     pub fn take_actions(&mut self) -> Vec<Action> {
         self.lead();
+        debug_assert!(self.log.last().term <= self.term, "no entry is from a future term");
         std::mem::take(&mut self.actions)
     }
 
@@ -217,6 +219,7 @@ impl Raft {
     }
 
     fn save_vote(&mut self, term: u64, vote: u64) {
+        debug_assert!(term > self.term || term == self.term && self.vote == 0, "a member votes once in a term");
         (self.term, self.vote, self.idle_ticks) = (term, vote, 0);
         self.actions.push(Action::SaveVote { term, vote });
     }
@@ -231,6 +234,6 @@ impl Raft {
     }
 
     fn voters(&self) -> BTreeSet<u64> {
-        self.members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect()
+        self.members.iter().filter_map(|(&id, is_voter)| is_voter.then_some(id)).collect()
     }
 }

@@ -92,6 +92,8 @@ impl Log {
     pub fn push(&mut self, &Entry { kind, position, ref data }: &Entry) {
         debug_assert!(position.index > self.commit, "a committed entry is never replaced: {position}");
         self.entries.truncate(self.count_through(position.index - 1));
+        debug_assert!(position.index == self.last().index + 1, "the log has no gaps: {position}");
+        debug_assert!(position.term >= self.last().term, "terms never decrease along the log: {position}");
         self.entries.push_back(Summary { term: position.term, bytes: data.len() + ENTRY_OVERHEAD_BYTES });
         self.changes.truncate(self.changes.partition_point(|(change, _)| change.index < position.index));
         if kind != EntryKind::Normal {

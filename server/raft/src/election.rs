@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_consensus::is_quorum;
 
 use super::{Action, Raft, Role};
 use crate::message::{Kind, Message};
@@ -74,7 +73,7 @@ impl Raft {
         let expected = if *is_pre_vote { (Kind::PreVoteResp, self.term + 1) } else { (Kind::VoteResp, self.term) };
         if (response.kind(), response.term) == expected
             && granted.insert(response.from)
-            && is_quorum(granted, &[voters])
+            && 2 * voters.intersection(granted).count() > voters.len()
         {
             if *is_pre_vote { self.campaign(false, &Bytes::new()) } else { self.become_leader() }
         }

@@ -7,6 +7,7 @@ use crate::message::{Kind, Message, entry_from_wire};
 
 impl Raft {
     pub(super) fn follow(&mut self, message: Message) {
+        debug_assert!([0, message.from].contains(&self.leader()), "a term has one leader");
         (self.role, self.idle_ticks) = (Role::Follower { leader: message.from }, 0);
         match message.kind() {
             Kind::App => self.on_append(message),

@@ -1,0 +1,10 @@
+module quorate.test/tools/raft
+
+go 1.26.0
+
+tool quorate.test/tools/raft
+
+require (
+	go.etcd.io/raft/v3 v3.7.0
+	google.golang.org/protobuf v1.36.11
+)
