@@ -19,7 +19,7 @@ pub struct Options {
     pub pre_vote: bool,
     /// Whether each write fills an append.
     pub has_large_entries: bool,
-    /// Whether Quorate's nodes save their commit index. The server does so lazily, so safety mustn't depend on it.
+    /// Whether Quorate's nodes save each commit index, or only when they campaign. The server saves it lazily.
     pub saves_commit: bool,
 }
 
@@ -63,11 +63,28 @@ impl<'a> Cluster<'a> {
     /// Lets a node handle its inbox. Returns its messages to other nodes.
     pub fn run(&mut self, id: u64) -> Vec<Message> {
         let Machine { node, inbox, process, .. } = self.machines.get_mut(&id).expect("no node has this ID");
+        let committed = self.history.commit_index();
         process.run(std::mem::take(inbox), node, &mut self.history);
         let mut sent = std::mem::take(&mut node.outbox);
         sent.iter().for_each(|message| self.history.on_send(node, message));
         inbox.extend(sent.extract_if(.., |message| message.to == id).map(Input::Step));
+        if self.history.commit_index() > committed {
+            self.check_commit(&self.machines[&id].node);
+        }
         sent
+    }
+
+    /// Checks that no node without the newly committed entry could be elected if the power failed now. Few seeds would
+    /// go on to that election by chance.
+    fn check_commit(&self, leader: &Node) {
+        let entry = &leader.written.entries[leader.status.commit as usize - 1];
+        let voters = self.history.membership(leader.status.applied).ids(true);
+        let disk = |id| &self.machines[id].node.synced;
+        let last = |id| disk(id).entries.last().map(|entry| entry.position);
+        for id in voters.iter().filter(|id| !disk(*id).contains(entry)) {
+            let votes = voters.iter().filter(|voter| last(*voter) <= last(id)).count();
+            assert!(2 * votes <= voters.len(), "leader completeness: node {id} can win without {}", entry.position);
+        }
     }
 
     /// Restarts a node from what it has synced.

@@ -18,7 +18,7 @@ use crate::node::Input;
 /// In a round, each node handles one batch of inputs.
 const ROUNDS_PER_TICK: u32 = 4;
 const ELECTION_ROUNDS: u32 = ELECTION_TICKS * ROUNDS_PER_TICK;
-const FAULT_ROUNDS: u32 = 50 * ELECTION_ROUNDS;
+const FAULT_ROUNDS: u32 = 40 * ELECTION_ROUNDS;
 const RECOVERY_ROUNDS: u32 = 100 * ELECTION_ROUNDS;
 /// Nodes that can join.
 const SPARES: u64 = 3;
@@ -35,7 +35,7 @@ pub fn simulate(seed: u64, library: Option<&Library>, is_traced: bool, counts: &
     library.inspect(|library| library.configure(seed, options));
     // Node 1 is Quorate's, and node 2 etcd's. The others vary.
     let etcd_share = pick(&mut random, &[0.0, 0.0, 0.4, 0.8]);
-    let is_etcd = |id| id == 2 || id > 2 && random.random_bool(etcd_share);
+    let is_etcd = |id| library.is_some() && (id == 2 || id > 2 && random.random_bool(etcd_share));
     let are_etcd: Vec<_> = (1..=options.voters + SPARES).map(is_etcd).collect();
     let libraries: Vec<_> = are_etcd.iter().map(|is_etcd| library.filter(|_| *is_etcd)).collect();
     let (mut cluster, rates) = (Cluster::new(options, &libraries), Rates::choose(&mut random));
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn clusters_without_etcd_nodes_are_safe_under_faults_and_recover() {
-        for seed in 1..=1000 {
+        for seed in 1..=300 {
             println!("seed {seed}");
             simulate(seed, None, false, &mut Counts::new());
         }

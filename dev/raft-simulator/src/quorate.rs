@@ -98,6 +98,9 @@ impl Quorate {
 
     fn perform(&mut self, action: Action, node: &mut Node, history: &mut History) {
         match action {
+            Action::SaveVote { term, vote } if vote == node.id => {
+                node.write(vec![Write::Commit(node.status.commit), Write::Vote { term, vote }], history);
+            }
             Action::SaveVote { term, vote } => node.write(vec![Write::Vote { term, vote }], history),
             Action::Append(entries) => {
                 node.write(vec![Write::Append(entries.into_iter().map(deflate).collect())], history);
@@ -130,7 +133,7 @@ impl Process for Quorate {
     }
 }
 
-/// Makes a client's write, which has two bytes, look large to [`Raft`]. The length keeps the value, so nothing is copied.
+/// Makes a client's write of two bytes look large to [`Raft`]. The length keeps the value, so nothing is copied.
 fn inflate(options: Options, data: Bytes) -> Bytes {
     static ZEROS: LazyLock<Bytes> = LazyLock::new(|| vec![0; 2 * LARGE_BYTES].into());
     match data[..].try_into().map(u16::from_le_bytes) {

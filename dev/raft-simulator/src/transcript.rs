@@ -1,5 +1,5 @@
-//! Replays the transcripts in `server/raft/testdata/`, under the same checks as the seeds. After each command, the nodes
-//! run until they are idle. The indented lines are what they do, and `make fix` regenerates them.
+//! Replays the transcripts in `server/raft/testdata/`, under the same checks as the seeds. After each command, the
+//! nodes run until they are idle. The indented lines are what they do, and `make fix` regenerates them.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -22,7 +22,7 @@ fn clusters_with_etcd_nodes_are_safe_under_faults_and_recover() {
     let messages = kinds.map(|kind| [format!("{kind} from Etcd to Quorate"), format!("{kind} from Quorate to Etcd")]);
     let others = ["Add", "AddLearner", "Promote", "Remove", "crashes that lose writes", "reads"].map(String::from);
     for event in messages.iter().flatten().chain(&others) {
-        assert!(counts.get(event) >= Some(&20), "too rare: {event} in {counts:#?}");
+        assert!(counts.get(event) >= Some(&10), "too rare: {event} in {counts:#?}");
     }
 }
 

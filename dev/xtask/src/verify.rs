@@ -61,7 +61,7 @@ pub fn fix(paths: &Paths) -> Result<(), Failure> {
         let text = run::output(cargo(paths, &[&operator[..], &[command]].concat()))?;
         std::fs::write(paths.checkout.join(file), text).map_err(Failure::io(format!("writing {file}")))?;
     }
-    let mut transcripts = cargo(paths, &["test", "--lib", "transcript::"]);
+    let mut transcripts = cargo(paths, &["test", "--workspace", "--lib", "transcript::"]);
     transcripts.env("QUORATE_WRITE_TRANSCRIPTS", "1");
     run::run(transcripts)?;
     run::run(cargo(paths, &["fmt", "--all"]))

@@ -1,8 +1,7 @@
 //! Runs a member in a cluster with etcd members, until the takeover is finalized. docs/adr/0019 has the design. This
 //! crate is internal to Quorate's binaries.
 //!
-//! - [`raft`]: Raft with etcd's rules, as pure logic.
-//! - [`driver`]: the task that connects it to the WAL, the store and the network, and finally starts openraft.
+//! - [`driver`]: the task that connects [`quorate_raft`] to the WAL, the store and the network, and finally starts openraft.
 //! - [`engine`]: the interface through which the rest of the server uses that task.
 //! - [`rafthttp`], [`message`]: etcd's peer protocol.
 //! - [`apply`]: gives each entry the effect that it has in etcd.
@@ -12,8 +11,6 @@ mod apply;
 mod compare;
 mod driver;
 mod engine;
-mod message;
-mod raft;
 mod rafthttp;
 
 use axum::Router;
@@ -23,6 +20,7 @@ use quorate_format::position::Position;
 use quorate_jobs::Lessor;
 use quorate_member::data_dir::DataDir;
 use quorate_member::termination_log;
+use quorate_raft::message;
 use quorate_store::{self as store, Store, Writer};
 use quorate_wal::Wal;
 

@@ -47,6 +47,7 @@ impl Raft {
 
     /// Learners vote too: the candidate may have applied their promotion before they have.
     pub(super) fn on_vote_request(&mut self, request: &Message) {
+        self.infer_promotion(request);
         let has_lease = self.is_leader() || self.leader() != 0 && self.idle_ticks < self.settings.election_ticks;
         if request.term > self.term && has_lease && request.context != TRANSFER {
             return;
@@ -64,6 +65,18 @@ impl Raft {
         let response = self.message(if is_pre_vote { Kind::PreVoteResp } else { Kind::VoteResp }, request.from);
         let term = if is_granted { request.term } else { self.term };
         self.actions.push(Action::SendAfterSync(Message { term, reject: !is_granted, ..response }));
+    }
+
+    /// A crash can lose the commit index of this member's promotion. If it has the longest log, it would then neither
+    /// campaign nor grant its vote. A candidate asks only its voters, so it has applied the promotion, and every change
+    /// before that. If its log is a prefix of this one, the first pending change is among those.
+    fn infer_promotion(&mut self, request: &Message) {
+        if !self.voters().contains(&self.settings.id)
+            && self.log.contains(request.position())
+            && let Some(change) = self.log.pending_change().filter(|change| *change <= request.index)
+        {
+            self.log.mark_committed(change);
+        }
     }
 
     /// Counts a granted vote. A candidate that loses just waits for a leader or for its next timeout.

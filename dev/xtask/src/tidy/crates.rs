@@ -6,14 +6,15 @@ use super::File;
 const LIBRARIES: &str = "features proto format backoff backup-report dns rpc tls undo usage";
 
 /// Path prefixes, each with the workspace crates that it may depend on. The first match applies.
-const ALLOWED: [(&str, &str); 14] = [
+const ALLOWED: [(&str, &str); 15] = [
     // The WAL and the store are independent, and the API writes only through consensus.
     ("server/wal/", "machine"),
     ("server/store/", "machine rocksdb"),
     ("server/activity/", "config machine telemetry"),
     ("server/api/", "activity config consensus jobs machine member store telemetry"),
     ("server/takeover/", "machine member store wal"),
-    ("server/mixed/", "consensus jobs machine member store takeover telemetry wal"),
+    ("server/raft/", "wal"),
+    ("server/mixed/", "consensus jobs machine member raft store takeover telemetry wal"),
     ("server/", "activity api config consensus jobs machine member mixed proxy server store takeover telemetry wal"),
     // Restores write the WAL and the store of a new member.
     ("libs/restore/", "wal"),
