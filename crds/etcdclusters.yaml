@@ -5223,7 +5223,7 @@ spec:
           rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)
         - fieldPath: .spec.takeover
           message: 'takeover.finalize can''t be unset: the takeover is finalized, and the members can''t return to etcd'
-          rule: '!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'')'
+          rule: '!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || oldSelf.spec.replicas == 1 || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'')'
     served: true
     storage: true
     subresources:

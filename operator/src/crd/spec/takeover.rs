@@ -62,6 +62,9 @@ mod tests {
             let error = update(&unset, "Finalized").unwrap_err().to_string();
             assert!(error.contains("takeover.finalize can't be unset"), "{error}");
             // Annotations and restores finalize too, and must not block later updates.
+            let mut single = cluster(&json!({"from": "etcd", "finalize": true}), "Finalized");
+            single.spec.replicas = 1;
+            cluster(&unset, "Finalized").validate_cel_update(&single).unwrap();
             cluster(&unset, "Finalized").validate_cel_update(&cluster(&unset, "Finalized")).unwrap();
         }
         update(&json!({"from": "mirror/etcd", "finalize": true}), "Finalized").unwrap();
