@@ -67,8 +67,7 @@ pub(super) fn pack(paths: &Paths, release: &Release, parent: &Path, name: &str, 
         Compression::Fast => "--fast",
     };
     let mut tar = tar(paths, release, parent, file);
-    // The operator's chart links to `crds/`, which is outside its archive.
-    tar.arg("--dereference").arg(format!("--use-compress-program=gzip --no-name {level}")).arg(name);
+    tar.arg(format!("--use-compress-program=gzip --no-name {level}")).arg(name);
     run::run(tar)
 }
 

@@ -528,6 +528,6 @@ fn chart_crds_match_generated_crds() {
     {
         let read = |dir: &Path| std::fs::read_to_string(dir.join(file)).unwrap();
         let same = read(&dir.join("crds")) == read(&dir.join("charts/quorate-operator/files/crds"));
-        assert!(same, "{file} in the chart is not the one in crds/; files/crds must link to that directory");
+        assert!(same, "{file} in the chart is not the one in crds/; `make fix` writes both");
     }
 }
