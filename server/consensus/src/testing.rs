@@ -4,7 +4,6 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
 use quorate_store as store;

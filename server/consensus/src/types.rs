@@ -112,7 +112,6 @@ pub fn elected(vote: &Vote) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::vote::RaftLeaderId;
 
     use super::*;
 

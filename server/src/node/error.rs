@@ -67,7 +67,7 @@ mod tests {
         ("discovery::url::Error", include_str!("../bootstrap/discovery/url.rs")),
         ("listener::Error", include_str!("../../api/src/listener/mod.rs")),
         ("node::Error", include_str!("error.rs")),
-        ("consensus::StartError", include_str!("../../consensus/src/start.rs")),
+        ("consensus::StartError", include_str!("../../consensus/src/error/start.rs")),
         ("recovery::Error", include_str!("../recovery/error.rs")),
         ("security::Error", include_str!("security.rs")),
         ("srv::Error", include_str!("../bootstrap/srv.rs")),
@@ -83,7 +83,7 @@ mod tests {
         include_str!("../../wal/src/error.rs"),
         include_str!("../bootstrap/join.rs"),
         include_str!("../../jobs/src/corruption/initial.rs"),
-        include_str!("../../consensus/src/membership/rejoin.rs"),
+        include_str!("../../consensus/src/transport/rejoin.rs"),
     ];
 
     /// Messages exempt from the table: the first occurs only in tests, the second only in subcommands.

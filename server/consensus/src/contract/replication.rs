@@ -63,7 +63,7 @@ async fn stream_to_unreachable_follower_is_reopened_after_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_in_flight_are_purged_once_their_stream_fails() {
+async fn entries_in_flight_are_purged_once_their_streams_fail() {
     let mut member = Member::leader(VOTERS).await;
     let stream = member.idle_stream().await;
     member.put(1).await.unwrap();
@@ -71,6 +71,8 @@ async fn entries_in_flight_are_purged_once_their_stream_fails() {
     sleep(10 * LEASE).await;
     assert_eq!(member.wal.purged().index, 0);
     stream.responses.send(Err(network_error())).await.unwrap();
+    // openraft first opens another stream for the commit index, and releases the entries only between two streams.
+    member.next_stream().await.responses.send(Err(network_error())).await.unwrap();
     sleep(MARGIN).await;
     assert_eq!(member.wal.purged().index, 3);
 }

@@ -137,7 +137,6 @@ pub async fn wait_applied(
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
     use quorate_telemetry::capture::Capture;
 
     use super::*;

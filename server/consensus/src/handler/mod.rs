@@ -282,8 +282,6 @@ impl<'a> PeerHandler<'a> {
 mod tests {
     use std::time::Duration;
 
-    use futures::StreamExt;
-    use openraft::network::RaftNetworkV2;
     use openraft::storage::RaftLogStorage;
     use quorate_proto::peer::append_response::Result as AppendResult;
     use quorate_wal as wal;

@@ -325,7 +325,6 @@ pub fn clean_up(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
 mod tests {
     use std::fs;
 
-    use futures::StreamExt;
     use quorate_machine::disk::{MemoryDisk, RealDisk};
     use quorate_telemetry::capture::Capture;
 

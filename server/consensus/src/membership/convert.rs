@@ -103,7 +103,6 @@ fn validate(configs: Vec<BTreeSet<u64>>, nodes: BTreeMap<u64, Peer>) -> Result<M
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
     use prost::Message;
 
     use super::*;

@@ -189,7 +189,6 @@ impl ReadIndex {
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
 
     use super::*;
 

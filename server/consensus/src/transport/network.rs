@@ -116,7 +116,7 @@ fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duratio
     }
 }
 
-/// Converts a gRPC status for openraft, which backs off on `Unreachable` and retries other errors immediately.
+/// Converts a gRPC status for openraft, which backs off on `Unreachable` and at first retries other errors immediately.
 pub(super) fn rpc_error(status: tonic::Status) -> RPCError<C> {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::FailedPrecondition | tonic::Code::Unimplemented => {
@@ -294,7 +294,6 @@ impl RaftNetworkV2<C> for Network {
 mod tests {
     use std::sync::Arc;
 
-    use futures::StreamExt;
     use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
     use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
     use quorate_machine::disk::RealDisk;

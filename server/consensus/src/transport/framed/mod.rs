@@ -123,7 +123,6 @@ fn switch_protocols(
 #[cfg(test)]
 mod tests {
     use bytes::BufMut;
-    use prost::Message;
     use quorate_proto::peer::LogId;
 
     use super::*;

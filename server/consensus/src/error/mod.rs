@@ -1,9 +1,10 @@
 //! Errors of requests, and the reasons for which a member stops.
 
-use std::io;
+mod start;
 
 use quorate_proto::peer::RefusalReason;
 use quorate_store as store;
+pub use start::StartError;
 
 use crate::headers::REASON_HEADER;
 use crate::membership::change::Refusal;
@@ -42,16 +43,6 @@ pub enum Error {
     /// The entry was committed, but the store rejected the request when applying it.
     #[error(transparent)]
     Refused(#[from] store::RequestError),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error("failed to replay the WAL into the store")]
-    Replay(#[source] io::Error),
-    #[error("invalid raft settings: {0}")]
-    Settings(String),
-    #[error("raft did not start: {0}")]
-    Start(String),
 }
 
 /// Reason why a member must stop using its data.
