@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
-use quorate_store as store;
-use quorate_store::Store;
+use quorate_store::{self as store, Store};
 use quorate_tls::net::dial::Dialer;
-use quorate_wal as wal;
-use quorate_wal::{Entry, EntryKind, Wal};
+use quorate_wal::{self as wal, Entry, EntryKind, Wal};
 use tempfile::TempDir;
 
 use crate::engine::handle::Handle;

@@ -14,8 +14,8 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, Lineariza
 use openraft::impls::OneshotResponder;
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendResult, ClientWriteResult, Precondition, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, Precondition, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{ChangeMembers, Instant as _, Raft, ReadPolicy};
@@ -31,8 +31,7 @@ use crate::storage::checkpoint::{Snapshot, SnapshotDir};
 use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::StateMachine;
 use crate::transport::NO_MEMBER;
-use crate::types;
-use crate::types::{LogId, Peer, Proposal, Reply, StoredMembership, TypeConfig, Vote};
+use crate::types::{self, LogId, Peer, Proposal, Reply, StoredMembership, TypeConfig, Vote};
 
 /// The error of an openraft instance that has stopped.
 pub type Stopped = Fatal<TypeConfig>;
@@ -127,20 +126,21 @@ impl Adapter {
         self.raft.trigger().transfer_leader(target).await
     }
 
-    /// Appends a request to this member's log. Returns `NotLeader` if this member doesn't lead.
-    pub async fn append(&self, data: Bytes) -> Result<AppendOutcome, Error> {
+    /// Appends a request if this member leads, and if given, `in_term`. Returns the result of applying it.
+    ///
+    /// After `NotLeader`, the request never entered the log. After `LeaderFailed`, it may or may not be committed.
+    pub async fn append(&self, data: Bytes, in_term: Option<u64>) -> Result<apply::Response, Error> {
         let (responder, decided) = OneshotResponder::new_pair();
-        self.raft.client_write_ff(Proposal(data), Some(responder)).await?;
-        Ok(AppendOutcome::from_result(decided.await.map_err(|_| Error::Stopped)?))
-    }
-
-    /// Appends a request to this member's log if it leads in `term`.
-    pub async fn append_in_term(&self, term: u64, data: Bytes) -> Result<apply::Response, Error> {
-        let (responder, decided) = OneshotResponder::new_pair();
-        let leader = CommittedLeaderId::new(term.saturating_sub(1));
-        let write = self.raft.write(Proposal(data)).with_leader(leader).responder(responder);
-        write.await?;
-        AppendOutcome::from_result(decided.await.map_err(|_| Error::Stopped)?).into_response()
+        match in_term.map(|term| CommittedLeaderId::new(term.saturating_sub(1))) {
+            Some(leader) => self.raft.write(Proposal(data)).with_leader(leader).responder(responder).await?,
+            None => self.raft.client_write_ff(Proposal(data), Some(responder)).await?,
+        }
+        match decided.await.map_err(|_| Error::Stopped)?.map(|response| response.data) {
+            Ok(Reply(Some(outcome))) => Ok(outcome?),
+            Err(ClientWriteError::ForwardToLeader(_)) => Err(Error::NotLeader),
+            // The entry was discarded. The other cases don't occur for a request.
+            Ok(Reply(None)) | Err(_) => Err(Error::LeaderFailed),
+        }
     }
 
     /// Waits until this member has applied entries of a later term than `term`, and has delivered their outcomes.
@@ -242,15 +242,14 @@ impl Adapter {
             follows.await.map_err(|_| Stopped::Stopped)
         };
         tokio::pin!(appended, follows);
-        let response = tokio::select! {
+        tokio::select! {
             biased;
-            response = &mut appended => response.map_err(stopped)?,
+            response = &mut appended => response.map_err(stopped),
             follows = &mut follows, if is_heartbeat => match follows? {
-                true => Ok(None),
-                false => appended.await.map_err(stopped)?,
+                true => Ok(Ok(None)),
+                false => appended.await.map_err(stopped),
             },
-        };
-        Ok(response)
+        }
     }
 
     pub async fn on_vote(
@@ -301,34 +300,4 @@ impl Adapter {
 fn stopped(error: RaftError<TypeConfig>) -> Stopped {
     let RaftError::Fatal(fatal) = error;
     fatal
-}
-
-/// Outcome of a request that was passed to openraft.
-pub enum AppendOutcome {
-    Applied(Reply),
-    /// The request never entered the log.
-    NotLeader,
-    /// The request was appended, but the leader was then deposed. It may or may not be committed.
-    Unknown,
-}
-
-impl AppendOutcome {
-    pub fn into_response(self) -> Result<apply::Response, Error> {
-        match self {
-            Self::Applied(Reply(Some(outcome))) => outcome.map_err(Error::Refused),
-            // `Reply(None)` can't occur, because applying a request always returns an outcome. Treat it as unknown.
-            Self::Applied(Reply(None)) | Self::Unknown => Err(Error::LeaderFailed),
-            Self::NotLeader => Err(Error::NotLeader),
-        }
-    }
-
-    fn from_result(result: ClientWriteResult<TypeConfig>) -> Self {
-        match result {
-            Ok(response) => Self::Applied(response.data),
-            Err(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
-            Err(ClientWriteError::LogEntryDiscarded(_)) => Self::Unknown,
-            // Normal entries don't cause membership or precondition errors.
-            Err(ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => Self::Unknown,
-        }
-    }
 }

@@ -10,8 +10,7 @@ use openraft::{Instant as _, Raft, RaftMetrics};
 use crate::membership::convert;
 use crate::status::Status;
 use crate::storage::state_machine::StateMachine;
-use crate::types;
-use crate::types::TypeConfig;
+use crate::types::{self, TypeConfig};
 
 type Metrics = RaftServerMetrics<TypeConfig>;
 

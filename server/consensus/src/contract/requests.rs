@@ -12,8 +12,7 @@ use super::scripted::{HEARTBEAT, LEASE, MARGIN, Member, Rpc, VOTERS, heartbeat, 
 use super::{TERM, THIRD_ID};
 use crate::error::Error;
 use crate::testing::{OWN_ID, PEER_ID};
-use crate::types;
-use crate::types::{Entry, Membership, Peer};
+use crate::types::{self, Entry, Membership, Peer};
 
 #[tokio::test(start_paused = true)]
 async fn lease_read_returns_commit_index_without_rpc() {
@@ -66,10 +65,10 @@ async fn overwritten_write_has_unknown_outcome() {
 async fn write_for_another_term_is_not_appended() {
     let member = Member::leader(VOTERS).await;
     for term in [1, 3] {
-        let outcome = in_time(member.raft.append_in_term(term, put_request(1))).await;
+        let outcome = in_time(member.raft.append(put_request(1), Some(term))).await;
         assert!(matches!(outcome, Err(Error::NotLeader)), "{outcome:?}");
     }
-    in_time(member.raft.append_in_term(2, put_request(1))).await.unwrap();
+    in_time(member.raft.append(put_request(1), Some(2))).await.unwrap();
     assert_eq!(member.raft.last_index(), 3);
 }
 

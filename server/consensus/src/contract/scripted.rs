@@ -28,8 +28,7 @@ use crate::storage::checkpoint::{Snapshot, SnapshotDir};
 use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::StateMachine;
 use crate::testing::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT};
-use crate::types;
-use crate::types::{Peer, TypeConfig as C, Vote};
+use crate::types::{self, Peer, TypeConfig as C, Vote};
 
 pub const VOTERS: &[u64] = &[OWN_ID, PEER_ID, THIRD_ID];
 /// The heartbeat interval and the lease that follow from the default flags.
@@ -124,7 +123,7 @@ impl Member {
 
     pub async fn put(&self, value_bytes: usize) -> Result<apply::Response, Error> {
         let _awaited = self.store.await_response(REQUEST_ID);
-        in_time(self.raft.append(put_request(value_bytes))).await?.into_response()
+        in_time(self.raft.append(put_request(value_bytes), None)).await
     }
 
     /// Returns the times of the RPCs of one kind to [`PEER_ID`].

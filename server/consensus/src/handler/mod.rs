@@ -14,7 +14,6 @@ use quorate_machine::mark;
 use quorate_proto::peer;
 use quorate_store as store;
 
-use crate::adapter::AppendOutcome;
 use crate::engine::handle::Handle;
 use crate::error::{Error, FatalReason, Remedy};
 use crate::integrity::acknowledged::Acknowledged;
@@ -26,8 +25,7 @@ use crate::native::read_index::Requester;
 use crate::observer::{Direction, SnapshotTransfer};
 use crate::transport::rejoin::CommittedLost;
 use crate::transport::wire;
-use crate::types;
-use crate::types::TypeConfig;
+use crate::types::{self, TypeConfig};
 
 /// Why an RPC from a peer failed.
 #[derive(Debug, thiserror::Error)]
@@ -259,18 +257,17 @@ impl<'a> PeerHandler<'a> {
     /// Appends requests that another member has received from its clients.
     pub async fn propose(self, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, PeerError> {
         let raft = &self.native()?.raft;
-        let decided = futures::future::join_all(request.requests.into_iter().map(|data| raft.append(data))).await;
-        let outcomes = decided
-            .into_iter()
-            .map(|decision| {
-                Ok(match decision? {
-                    AppendOutcome::Applied(_) => peer::ProposeOutcome::Applied,
-                    AppendOutcome::NotLeader => peer::ProposeOutcome::NotLeader,
-                    AppendOutcome::Unknown => peer::ProposeOutcome::Unknown,
-                } as i32)
-            })
-            .collect::<Result<Vec<_>, Error>>()?;
-        Ok(peer::ProposeResponse { outcomes })
+        let appends = request.requests.into_iter().map(|data| raft.append(data, None));
+        let mut response = peer::ProposeResponse::default();
+        for result in futures::future::join_all(appends).await {
+            response.push_outcomes(match result {
+                Ok(_) | Err(Error::Refused(_)) => peer::ProposeOutcome::Applied,
+                Err(Error::NotLeader) => peer::ProposeOutcome::NotLeader,
+                Err(Error::LeaderFailed) => peer::ProposeOutcome::Unknown,
+                Err(error) => return Err(error.into()),
+            });
+        }
+        Ok(response)
     }
 
     pub async fn read_index(self, requester: Option<Requester>) -> Result<peer::ReadIndexResponse, PeerError> {
@@ -284,8 +281,7 @@ mod tests {
 
     use openraft::storage::RaftLogStorage;
     use quorate_proto::peer::append_response::Result as AppendResult;
-    use quorate_wal as wal;
-    use quorate_wal::Wal;
+    use quorate_wal::{self as wal, Wal};
 
     use super::*;
     use crate::membership::convert;

@@ -16,8 +16,7 @@ use quorate_format::go_size::format_size;
 use quorate_machine::disk::Disk;
 use quorate_proto::peer;
 use quorate_proto::peer::snapshot_chunk::Chunk;
-use quorate_store as store;
-use quorate_store::Store;
+use quorate_store::{self as store, Store};
 use tokio::task::JoinSet;
 use tonic::Status;
 

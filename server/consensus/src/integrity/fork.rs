@@ -15,8 +15,7 @@ use quorate_proto::peer::log_entry::Payload;
 use quorate_wal::{HardState, Wal};
 
 use crate::storage::log_store::LogStore;
-use crate::types;
-use crate::types::{Entry, Proposal};
+use crate::types::{self, Entry, Proposal};
 
 /// Returns the checksum of the entry at `position`, or `None` if it is missing or not a request.
 pub async fn checksum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
@@ -80,8 +79,7 @@ fn checksum(term: u64, index: u64, data: &[u8]) -> peer::EntrySum {
 
 #[cfg(test)]
 mod tests {
-    use quorate_wal as wal;
-    use quorate_wal::{EntryKind, completion};
+    use quorate_wal::{self as wal, EntryKind, completion};
 
     use super::*;
 

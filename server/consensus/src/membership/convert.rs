@@ -10,8 +10,7 @@ use quorate_format::position::Position;
 use quorate_proto::{peer, raftpb};
 
 use super::Member;
-use crate::types;
-use crate::types::{Membership, Peer, StoredMembership};
+use crate::types::{self, Membership, Peer, StoredMembership};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

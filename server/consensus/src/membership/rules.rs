@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use quorate_config::Url;
 
 use super::change::{Change, Refusal, Replacement};
-use super::strict;
-use super::strict::ClusterHealth;
+use super::strict::{self, ClusterHealth};
 use crate::types::{Peer, StoredMembership};
 
 /// Percentage of the leader's log that a learner must have before it may vote, as in etcd.

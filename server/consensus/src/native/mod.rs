@@ -56,7 +56,7 @@ impl Engine for Native {
     }
 
     async fn propose_in_term(&self, term: u64, _id: u64, data: Bytes) -> Result<apply::Response, Error> {
-        self.raft.append_in_term(term, data).await
+        self.raft.append(data, Some(term)).await
     }
 
     async fn read_index(&self, leader: u64) -> Result<u64, Error> {

@@ -9,8 +9,7 @@ use quorate_member::wakeups;
 use quorate_telemetry::throttle::Throttle;
 
 use super::reconfigure::{Reconfigurator, pending_voters};
-use super::removal;
-use super::removal::{PROBE_INTERVAL, RemovalDetector};
+use super::removal::{self, PROBE_INTERVAL, RemovalDetector};
 use crate::adapter::Adapter;
 use crate::error::Error;
 use crate::local::Local;

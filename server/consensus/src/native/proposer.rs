@@ -28,7 +28,7 @@ impl Proposer {
     /// Passes a request to `leader` once. After `NotLeader`, it was never appended.
     pub async fn propose(&self, leader: u64, term: u64, id: u64, data: Bytes) -> Result<apply::Response, Error> {
         if leader == self.local.identity.member_id {
-            return self.raft.append(data).await?.into_response();
+            return self.raft.append(data, None).await;
         }
         Ok(self.forward(leader, term, id, data).await?.ok_or(Error::NotLeader)??)
     }

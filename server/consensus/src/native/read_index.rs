@@ -23,8 +23,7 @@ use crate::error::Error;
 use crate::local::Local;
 use crate::membership::rules::is_quorum;
 use crate::transport::wire;
-use crate::types;
-use crate::types::Vote;
+use crate::types::{self, Vote};
 
 /// Maximum number of leadership-confirming heartbeats in flight to one peer. The limit is reached only if that peer is
 /// slow, because each member requests only one read index at a time.

@@ -22,8 +22,7 @@ use crate::membership::change::{Change, ChangeStep, Refusal, Replacement};
 use crate::membership::rules::{ChangeContext, is_learner_ready};
 use crate::membership::{logging, strict};
 use crate::transport::probe;
-use crate::types;
-use crate::types::{Membership, StoredMembership};
+use crate::types::{self, Membership, StoredMembership};
 
 /// Validates and proposes membership changes on the leader.
 pub struct Reconfigurator {

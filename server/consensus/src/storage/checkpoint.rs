@@ -12,12 +12,10 @@ use parking_lot::Mutex;
 use quorate_machine::disk::Disk;
 use quorate_machine::threads;
 use quorate_member::data_dir::OUTGOING_PREFIX;
-use quorate_store as store;
-use quorate_store::{PreparedSnapshot, Store};
+use quorate_store::{self as store, PreparedSnapshot, Store};
 
 use crate::membership::convert::stored_membership;
-use crate::types;
-use crate::types::TypeConfig;
+use crate::types::{self, TypeConfig};
 
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotDir>;

@@ -11,12 +11,10 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use quorate_machine::{mark, threads};
 use quorate_store::Store;
-use quorate_wal as wal;
-use quorate_wal::{EntryKind, HardState, Wal, completion};
+use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 
 use crate::membership::convert;
-use crate::types;
-use crate::types::{Entry, LogId, Proposal, TypeConfig, Vote};
+use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
 
 /// Maximum size of the entries in one append message, as in etcd.
 pub(crate) const APPEND_LIMIT_BYTES: usize = 1 << 20;

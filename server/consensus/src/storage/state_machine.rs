@@ -20,18 +20,15 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use quorate_format::error_chain;
 use quorate_format::position::Position;
-use quorate_machine::threads;
-use quorate_machine::threads::DedicatedThread;
+use quorate_machine::threads::{self, DedicatedThread};
 use quorate_store::{PreparedSnapshot, Store, Writer, apply};
 use tokio::sync::{oneshot, watch};
 
 use super::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
 use super::log_store::LogStore;
-use crate::membership::convert;
-use crate::membership::convert::stored_membership;
+use crate::membership::convert::{self, stored_membership};
 use crate::observer::Observer;
-use crate::types;
-use crate::types::{Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
+use crate::types::{self, Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
 
 /// Limits of a batch with several entries. They are decoded together, which can make a transaction a hundred times
 /// larger.

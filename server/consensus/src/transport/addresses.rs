@@ -9,8 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial;
-use quorate_tls::net::dial::Dialer;
+use quorate_tls::net::dial::{self, Dialer};
 
 use super::DEFAULT_PEER_PORT;
 use super::activity_log::log_unhealthy;

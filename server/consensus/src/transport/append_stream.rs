@@ -17,8 +17,7 @@ use super::network::rpc_error;
 use super::{C, Transport, framed, wire};
 use crate::integrity::fork;
 use crate::storage::log_store::APPEND_LIMIT_BYTES;
-use crate::types;
-use crate::types::LogId;
+use crate::types::{self, LogId};
 
 /// Maximum number of unacknowledged appends to a follower on a LAN. Entries that wait for a free slot are batched into
 /// one append, so a higher limit would only produce smaller batches.
@@ -213,9 +212,8 @@ mod tests {
 
     use futures::{FutureExt, StreamExt};
     use openraft::storage::RaftLogStorage;
-    use quorate_store as store;
-    use quorate_store::Store;
     use quorate_store::backend::MemoryBackend;
+    use quorate_store::{self as store, Store};
 
     use super::*;
     use crate::integrity::heartbeat_state::HeartbeatState;

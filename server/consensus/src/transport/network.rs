@@ -22,8 +22,7 @@ use super::{Traffic, Transport, snapshot, wire};
 use crate::integrity::fork;
 use crate::observer::Direction;
 use crate::storage::checkpoint::{Snapshot, SnapshotDir};
-use crate::types;
-use crate::types::{Peer, TypeConfig, Vote};
+use crate::types::{self, Peer, TypeConfig, Vote};
 
 type C = TypeConfig;
 
@@ -297,10 +296,8 @@ mod tests {
     use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
     use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
     use quorate_machine::disk::RealDisk;
-    use quorate_store as store;
-    use quorate_store::Store;
-    use quorate_telemetry::capture;
-    use quorate_telemetry::capture::Capture;
+    use quorate_store::{self as store, Store};
+    use quorate_telemetry::capture::{self, Capture};
 
     use super::*;
     use crate::storage::checkpoint::SnapshotMeta;

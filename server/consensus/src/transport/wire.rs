@@ -10,8 +10,7 @@ use quorate_proto::peer;
 
 use crate::membership::change::{Change, Replacement};
 use crate::membership::convert;
-use crate::types;
-use crate::types::{Entry, LogId, Proposal, TypeConfig, Vote};
+use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
 
 type C = TypeConfig;
 

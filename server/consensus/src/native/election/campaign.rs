@@ -5,9 +5,8 @@
 //! can vote for a successor immediately. A false positive, where only this follower's link is blocked, is harmless: the
 //! other members still follow the leader and reject its vote requests.
 //!
-//! At startup, a member queries the other voters for their last log positions.
-//! [`VoteGate`] decides how long it withholds its vote, even from itself. An RPC from a
-//! leader ends the wait, because a leader has all committed entries.
+//! At startup, a member queries the other voters for their last log positions. [`VoteGate`] decides how long it
+//! withholds its vote, even from itself. An RPC from a leader ends the wait: a leader has all committed entries.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -32,8 +31,7 @@ use crate::adapter::Adapter;
 use crate::error::Error;
 use crate::local::Local;
 use crate::transport::DEFAULT_PEER_PORT;
-use crate::types;
-use crate::types::{LogId, Peer, TypeConfig};
+use crate::types::{self, LogId, Peer, TypeConfig};
 
 /// Backoff between queries for a voter's last log position.
 const QUERY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));

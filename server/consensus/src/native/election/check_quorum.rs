@@ -12,8 +12,7 @@ use tokio::sync::watch;
 
 use crate::adapter::role::RoleWatch;
 use crate::local::Local;
-use crate::status;
-use crate::status::Status;
+use crate::status::{self, Status};
 
 /// Starts a task that updates the status from openraft's metrics, until Raft shuts down.
 pub fn start(sender: watch::Sender<Status>, mut role: RoleWatch, local: Arc<Local>) {

@@ -14,8 +14,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::preference::Priorities;
-use crate::types;
-use crate::types::{StoredMembership, Vote};
+use crate::types::{self, StoredMembership, Vote};
 
 /// Number of rapid campaigns after the leader exits. If all fail, there is no quorum, and normal timeouts apply.
 const FAST_FAILOVER_ATTEMPTS: u32 = 3;

@@ -15,8 +15,7 @@ use crate::engine::handle::Handle;
 use crate::error::Error;
 use crate::local::Local;
 use crate::transport::probe;
-use crate::types;
-use crate::types::{LogId, Vote};
+use crate::types::{self, LogId, Vote};
 
 /// A possible target of a leadership transfer.
 #[derive(Debug, Clone, Copy)]

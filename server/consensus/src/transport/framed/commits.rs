@@ -16,8 +16,7 @@ use quorate_proto::peer;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::types;
-use crate::types::{Entry, LogId, Proposal, TypeConfig};
+use crate::types::{self, Entry, LogId, Proposal, TypeConfig};
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
