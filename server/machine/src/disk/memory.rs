@@ -13,6 +13,8 @@ use super::{Disk, File};
 /// directory change may or may not survive a [`crash`](Self::crash). Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
+    /// Not part of `state`: each file refers to that, so the files would never be freed.
+    root: Arc<Mutex<Dir>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -44,7 +46,6 @@ pub enum Operation {
 
 #[derive(Default)]
 struct State {
-    root: Dir,
     fault: Option<Fault>,
     /// Number of operations until the simulated process is killed.
     ops_until_kill: Option<u64>,
@@ -119,9 +120,9 @@ impl MemoryDisk {
     /// changed directory.
     pub fn crash(&self, mut survives: impl FnMut() -> bool) -> Self {
         let after = Self::default();
-        let root = self.state.lock().root.clone();
+        let root = self.root.lock().clone();
         let root = root.after_crash(&after.state, &mut survives);
-        after.state.lock().root = root;
+        *after.root.lock() = root;
         after
     }
 
@@ -167,9 +168,9 @@ impl MemoryDisk {
     }
 
     fn with_dir<T>(&self, components: &[String], act: impl FnOnce(&mut Dir) -> T) -> io::Result<T> {
-        let mut state = self.state.lock();
-        let Some((first, rest)) = components.split_first() else { return Ok(act(&mut state.root)) };
-        let mut dir = state.root.dir(first)?;
+        let mut root = self.root.lock();
+        let Some((first, rest)) = components.split_first() else { return Ok(act(&mut root)) };
+        let mut dir = root.dir(first)?;
         for part in rest {
             let inner = dir.lock().dir(part)?;
             dir = inner;
@@ -536,5 +537,14 @@ mod tests {
         disk.link(Path::new("/a/file"), Path::new("/a/link")).unwrap();
         disk.remove_file(Path::new("/a/file")).unwrap();
         assert_eq!(disk.read(Path::new("/a/link")).unwrap(), b"old");
+    }
+
+    #[test]
+    fn dropped_disk_frees_its_files() {
+        let disk = MemoryDisk::default();
+        let file = Arc::downgrade(&disk.create(Path::new("/file")).unwrap());
+        assert!(file.upgrade().is_some());
+        drop(disk);
+        assert!(file.upgrade().is_none());
     }
 }
