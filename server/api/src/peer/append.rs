@@ -27,7 +27,3 @@ pub fn check_acknowledged(raft: &Handle, metadata: &MetadataMap) -> Result<(), S
     let reported = metadata.get(ACKNOWLEDGED_HEADER).and_then(|value| Acknowledged::from_header(value.to_str().ok()?));
     reported.map_or(Ok(()), |reported| PeerHandler(raft).check_acknowledged(reported).map_err(status))
 }
-
-pub async fn once(raft: &Handle, request: peer::AppendRequest) -> Result<peer::AppendResponse, Status> {
-    PeerHandler(raft).append_once(request).await.map_err(status)
-}

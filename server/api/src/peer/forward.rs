@@ -1,4 +1,4 @@
-//! Requests that other members forward to the leader for their clients: proposals, read indexes and membership changes.
+//! Membership changes that other members forward to the leader, and the statuses of rejected peer RPCs.
 
 use quorate_consensus::{
     self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, PeerError, PeerHandler, REASON_HEADER,
@@ -7,14 +7,6 @@ use quorate_consensus::{
 use quorate_proto::peer;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
-
-pub async fn propose(raft: &Handle, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, Status> {
-    PeerHandler(raft).propose(request).await.map_err(status)
-}
-
-pub async fn read_index(raft: &Handle) -> Result<peer::ReadIndexResponse, Status> {
-    PeerHandler(raft).read_index(None).await.map_err(status)
-}
 
 /// Changes the membership. A refusal has the status that etcd sends to clients, because the calling member passes it on
 /// unchanged.

@@ -12,7 +12,6 @@ mod service;
 mod services;
 mod snapshot;
 mod upgrade;
-mod vote;
 
 pub use connection::Connection;
 pub use service::Service;

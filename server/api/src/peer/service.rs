@@ -1,9 +1,7 @@
-//! The peer gRPC service. Checks the caller's identity, then delegates each RPC to its module.
+//! The peer gRPC service. Checks the caller's identity, then delegates each RPC to Raft or to its module.
 
 use std::path::PathBuf;
-use std::pin::Pin;
 
-use futures::Stream;
 use quorate_consensus::{Handle, PeerHandler};
 use quorate_jobs::Lessor;
 use quorate_proto::peer;
@@ -14,7 +12,7 @@ use quorate_store::Store;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{append, forward, hash, identity, lease, snapshot, vote};
+use super::{append, forward, hash, identity, lease, snapshot};
 
 pub struct Service {
     pub raft: Handle,
@@ -35,6 +33,14 @@ impl Service {
         }
         identity::check(headers, self.raft.identity())
     }
+
+    /// Like [`Service::admit`], and checks that neither the candidate nor this member has lost persistent Raft state.
+    fn admit_candidate(&self, request: &Request<peer::VoteRequest>) -> Result<(), Status> {
+        let from = self.admit(request.metadata())?;
+        append::check_acknowledged(&self.raft, request.metadata())?;
+        let term = request.get_ref().vote.map_or(u64::MAX, |vote| vote.term);
+        PeerHandler(&self.raft).check_term(from, term).map_err(forward::status)
+    }
 }
 
 #[tonic::async_trait]
@@ -47,7 +53,7 @@ impl Presence for Service {
 #[tonic::async_trait]
 impl Peer for Service {
     type InstallSnapshotStream = snapshot::Responses;
-    type AppendStream = Pin<Box<dyn Stream<Item = Result<peer::AppendResponse, Status>> + Send>>;
+    type AppendStream = append::Responses;
 
     async fn append(
         &self,
@@ -63,17 +69,17 @@ impl Peer for Service {
         request: Request<peer::AppendRequest>,
     ) -> Result<Response<peer::AppendResponse>, Status> {
         self.admit(request.metadata())?;
-        append::once(&self.raft, request.into_inner()).await.map(Response::new)
+        PeerHandler(&self.raft).append_once(request.into_inner()).await.map(Response::new).map_err(forward::status)
     }
 
     async fn vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
-        let from = self.admit(request.metadata())?;
-        vote::vote(&self.raft, from, request).await.map(Response::new)
+        self.admit_candidate(&request)?;
+        PeerHandler(&self.raft).vote(request.into_inner()).await.map(Response::new).map_err(forward::status)
     }
 
     async fn pre_vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
-        let from = self.admit(request.metadata())?;
-        vote::pre_vote(&self.raft, from, request).await.map(Response::new)
+        self.admit_candidate(&request)?;
+        PeerHandler(&self.raft).pre_vote(request.into_inner()).await.map(Response::new).map_err(forward::status)
     }
 
     async fn transfer_leader(
@@ -81,7 +87,8 @@ impl Peer for Service {
         request: Request<peer::TransferLeaderRequest>,
     ) -> Result<Response<peer::TransferLeaderResponse>, Status> {
         self.admit(request.metadata())?;
-        vote::take_leadership(&self.raft, request.into_inner()).await.map(Response::new)
+        PeerHandler(&self.raft).transfer_leader(request.into_inner()).await.map_err(forward::status)?;
+        Ok(Response::new(peer::TransferLeaderResponse {}))
     }
 
     async fn install_snapshot(
@@ -99,7 +106,7 @@ impl Peer for Service {
 
     async fn propose(&self, request: Request<peer::ProposeRequest>) -> Result<Response<peer::ProposeResponse>, Status> {
         self.admit(request.metadata())?;
-        forward::propose(&self.raft, request.into_inner()).await.map(Response::new)
+        PeerHandler(&self.raft).propose(request.into_inner()).await.map(Response::new).map_err(forward::status)
     }
 
     async fn read_index(
@@ -107,7 +114,7 @@ impl Peer for Service {
         request: Request<peer::ReadIndexRequest>,
     ) -> Result<Response<peer::ReadIndexResponse>, Status> {
         self.admit(request.metadata())?;
-        forward::read_index(&self.raft).await.map(Response::new)
+        PeerHandler(&self.raft).read_index(None).await.map(Response::new).map_err(forward::status)
     }
 
     async fn change_member(
