@@ -6,7 +6,6 @@ use quorate_telemetry::metrics::{Metrics, set_counter};
 use quorate_telemetry::traffic::Totals;
 
 use super::member::Member;
-use super::takeover;
 
 /// Returns the [`Metrics::on_scrape`] callback that samples Raft and store state.
 pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Send + Sync + 'static {
@@ -34,7 +33,7 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
         set_counter(&metrics.network.client_grpc_sent_bytes, traffic.sent_bytes());
         let members: Vec<u64> = status.members.iter().map(|member| member.id).collect();
         metrics.peers.set_known(local_id, &members);
-        metrics.takeover.set(&takeover::current_status(member.raft()));
+        metrics.takeover.set(&member.raft().engine().takeover_status(member.raft()));
 
         let store = member.store();
         let size = store.size();

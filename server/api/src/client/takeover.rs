@@ -1,6 +1,5 @@
 //! The Takeover service, which reports and finalizes the takeover of a running etcd cluster.
 
-use quorate_consensus::Handle;
 use quorate_proto::takeover::takeover_server::Takeover;
 use quorate_proto::takeover::{FinalizeRequest, FinalizeResponse, StatusRequest, StatusResponse};
 use quorate_store::auth::Caller;
@@ -25,7 +24,8 @@ impl Takeover for Service {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let (credentials, _) = Credentials::split(request);
         self.member.authorize(&credentials, Caller::check_authenticated).await?.confirm(&self.member)?;
-        Ok(Response::new(current_status(self.member.raft())))
+        let raft = self.member.raft();
+        Ok(Response::new(raft.engine().takeover_status(raft)))
     }
 
     async fn finalize(&self, request: Request<FinalizeRequest>) -> Result<Response<FinalizeResponse>, Status> {
@@ -39,8 +39,4 @@ impl Takeover for Service {
         raft.engine().finalize(raft).await.map_err(status::raft)?;
         Ok(Response::new(FinalizeResponse {}))
     }
-}
-
-pub(super) fn current_status(raft: &Handle) -> StatusResponse {
-    raft.engine().takeover_status(raft)
 }

@@ -12,7 +12,7 @@ use quorate_proto::takeover::Server;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::client::{Member, members, takeover};
+use crate::client::{Member, members};
 
 /// Calls all other members concurrently. Returns their responses, and the members that sent none. `duration` is the
 /// time that a member may need for the request itself.
@@ -28,7 +28,7 @@ where
 {
     let raft = member.raft();
     let timeout = duration + raft.fetch_timeout();
-    let servers = takeover::current_status(raft).members;
+    let servers = raft.engine().takeover_status(raft).members;
     let (mut calls, mut responses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     for peer in members(member) {
         if servers.iter().any(|other| other.id == peer.id && other.server() == Server::Etcd) {
