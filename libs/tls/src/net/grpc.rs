@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use http::uri::Scheme;
-use tonic::transport::{Endpoint, Uri};
+use tonic::transport::Endpoint;
 
 use super::address::Address;
 
@@ -28,23 +27,13 @@ pub fn endpoint(address: &Address) -> Endpoint {
         .http2_max_local_error_reset_streams(None::<usize>)
 }
 
-/// Prepares an endpoint for a connector that does the TLS handshake itself. Call this first: other settings are lost.
-/// For an [`Address`], use [`endpoint`].
-pub fn with_external_tls(endpoint: Endpoint) -> Endpoint {
-    let address = endpoint.uri().clone();
-    let mut parts = address.clone().into_parts();
-    if parts.scheme.replace(Scheme::HTTP) != Some(Scheme::HTTPS) {
-        return endpoint;
-    }
-    Uri::from_parts(parts).map_or(endpoint, |plain| Endpoint::from(plain).origin(address))
-}
-
 #[cfg(test)]
 mod tests {
     use std::io;
 
     use hyper_util::rt::TokioIo;
     use tokio::io::DuplexStream;
+    use tonic::transport::Uri;
 
     use super::*;
 
@@ -62,6 +51,5 @@ mod tests {
     async fn https_endpoint_leaves_tls_to_custom_connector() {
         let member = "https://member:2380";
         open(endpoint(&Address::parse(member, false).unwrap())).await;
-        open(with_external_tls(Endpoint::from_static(member))).await;
     }
 }
