@@ -1,7 +1,6 @@
 //! Rebuilds the in-memory state from the stored rows.
 
 use std::collections::HashMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use quorate_proto::membershippb::Attributes;
 use quorate_proto::served::etcdserverpb as pb;
 
 use super::auth::{AuthStore, row};
-use super::backend::{Backend, Family, View};
+use super::backend::{Backend, Family, View, try_scan};
 use super::cluster::Downgrade;
 use super::error::Error;
 use super::integrity::terms::TermHistory;
@@ -84,7 +83,7 @@ fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     let mut leased: HashMap<Bytes, i64> = HashMap::new();
     let mut index = Builder::default();
     let end = partial::start(backend)?;
-    for_each_before(backend, Family::Key, end.as_ref().map(|end| &end[..]), |key, value| {
+    try_scan::<Error>(backend, Family::Key, &[], end.as_ref().map(|end| &end[..]), |key, value| {
         let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
             return Err(corrupt(Family::Key));
         };
@@ -165,24 +164,7 @@ pub(super) fn for_each(
     family: Family,
     each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    for_each_before(view, family, None, each)
-}
-
-fn for_each_before(
-    view: &(impl View + ?Sized),
-    family: Family,
-    end: Option<&[u8]>,
-    mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let mut failure = None;
-    view.scan(family, &[], end, &mut |key, value| match each(key, value) {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(error) => {
-            failure = Some(error);
-            ControlFlow::Break(())
-        }
-    })?;
-    failure.map_or(Ok(()), Err)
+    try_scan(view, family, &[], None, each)
 }
 
 fn corrupt(family: Family) -> Error {

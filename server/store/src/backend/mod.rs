@@ -128,6 +128,25 @@ pub trait View {
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error>;
 }
 
+/// Like [`View::scan`], but stops at the first error of `each` and returns it.
+pub(crate) fn try_scan<E: From<Error>>(
+    view: &(impl View + ?Sized),
+    family: Family,
+    from: &[u8],
+    to: Option<&[u8]>,
+    mut each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut failure = None;
+    view.scan(family, from, to, &mut |key, value| match each(key, value) {
+        Ok(()) => ControlFlow::Continue(()),
+        Err(error) => {
+            failure = Some(error);
+            ControlFlow::Break(())
+        }
+    })?;
+    failure.map_or(Ok(()), Err)
+}
+
 /// Storage for rows. Reads through [`View`] see the latest writes.
 pub trait Backend: View + Send + Sync {
     /// Returns a view of the current rows. Later writes don't change it.

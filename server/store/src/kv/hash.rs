@@ -11,7 +11,7 @@ use super::{
     span::SpanChecksum,
 };
 use crate::{
-    backend::{Family, View},
+    backend::{Family, View, try_scan},
     error::{Error, RequestError},
     shared::Shared,
     state::State,
@@ -173,16 +173,8 @@ struct RowHasher<F> {
 
 impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> RowHasher<F> {
     fn scan(&mut self, rows: &dyn View, from: &[u8], to: Option<[u8; 8]>) -> Result<(), Error> {
-        let mut failure = None;
         let to = to.as_ref().map(<[u8; 8]>::as_slice);
-        rows.scan(Family::Key, from, to, &mut |key, value| match self.row(key, value) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(error) => {
-                failure = Some(error);
-                ControlFlow::Break(())
-            }
-        })?;
-        failure.map_or(Ok(()), Err)?;
+        try_scan(rows, Family::Key, from, to, |key, value| self.row(key, value))?;
         self.flush_pending()
     }
 

@@ -1,7 +1,5 @@
 //! Exports the store as the buckets of etcd's database file.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 use prost::Message;
 use quorate_format::position::Position;
@@ -9,7 +7,7 @@ use quorate_proto::membershippb::Attributes;
 
 use crate::{
     Store,
-    backend::{Family, View},
+    backend::{Family, View, try_scan},
     error::Error,
     kv::{revision::Revision, row::RowKey},
     open::for_each,
@@ -190,13 +188,5 @@ fn copy<E: From<Error>>(
     bucket: Bucket,
     row: &mut impl FnMut(Bucket, &[u8], &[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut failure = None;
-    view.scan(family, &[], None, &mut |key, value| match row(bucket, key, value) {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(error) => {
-            failure = Some(error);
-            ControlFlow::Break(())
-        }
-    })?;
-    failure.map_or(Ok(()), Err)
+    try_scan(view, family, &[], None, |key, value| row(bucket, key, value))
 }
