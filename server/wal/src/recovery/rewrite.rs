@@ -18,7 +18,7 @@ use quorate_format::wal::{Decoder, Record};
 use quorate_machine::full_disk;
 use quorate_machine::mark;
 
-use super::trailing::{CHUNK_BYTES, TrailingBytes, fill};
+use super::trailing::{CHUNK_BYTES, TrailingBytes};
 use crate::disk::{Disk, File};
 use crate::error::Error;
 use crate::read::FileReader;
@@ -72,7 +72,7 @@ impl RecoveryMarker {
         let mut at = start;
         while at < end {
             let wanted = (end - at).min(CHUNK_BYTES as u64) as usize;
-            let filled = fill(&**file, &mut chunk[..wanted], at)?;
+            let filled = file.fill_at(&mut chunk[..wanted], at)?;
             if filled == 0 {
                 break;
             }

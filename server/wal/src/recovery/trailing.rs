@@ -30,7 +30,7 @@ impl TrailingBytes {
         let zeros = vec![0; chunk.len()];
         let mut at = start;
         while at < size {
-            let filled = fill(file, &mut chunk, at)?;
+            let filled = file.fill_at(&mut chunk, at)?;
             let bytes = &chunk[..filled];
             // Most chunks are unused space. Comparing slices is much faster than testing each byte.
             if bytes != &zeros[..filled]
@@ -78,18 +78,4 @@ fn is_sync_marker(bytes: &[u8]) -> bool {
     let mut frame = Vec::with_capacity(MAX_MARKER_BYTES);
     Encoder::new(crc).append(&Record::Crc(crc), &mut frame);
     bytes.starts_with(&frame)
-}
-
-/// Reads until the buffer is full or the file ends. Returns the number of bytes read.
-pub(crate) fn fill(file: &dyn File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
-            Ok(0) => break,
-            Ok(count) => filled += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(filled)
 }

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, File};
 use crate::error::Error;
-use crate::recovery::trailing::fill;
 
 /// The file that records how far the WAL is fsynced. Its name ends in `.tmp`, so that older releases, which don't
 /// update it, delete it at startup.
@@ -54,7 +53,7 @@ impl WalOffset {
             file => file.map_err(Error::io("open", &path))?,
         };
         let mut record = [0; RECORD_BYTES];
-        Ok(fill(&*file, &mut record, 0).ok().and_then(|_| Self::decode(&record)))
+        Ok(file.fill_at(&mut record, 0).ok().and_then(|_| Self::decode(&record)))
     }
 }
 
