@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use quorate_config::{self as config, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
+use quorate_format::error_chain;
 use quorate_format::exit::Reason;
 use quorate_member::termination_log;
 use quorate_server::node::statefulset;
@@ -92,7 +93,7 @@ fn report_config_error(notices: &[Notice], error: &ConfigError) -> ExitCode {
         ConfigError::EnvConflict { .. } => error.log(),
         _ => tracing::warn!(target: LOG_TARGET, error = error as &dyn std::error::Error, "failed to verify flags"),
     }
-    report_exit(&format!("failed to verify flags: {}", termination_log::chain(error)));
+    report_exit(&format!("failed to verify flags: {}", error_chain(error)));
     ExitCode::FAILURE
 }
 
@@ -132,7 +133,7 @@ fn serve(config: Config, pod: Option<statefulset::Arguments>, notices: &[Notice]
     let log = match telemetry::init(&config.log) {
         Ok(log) => log,
         Err(error) => {
-            let reason = termination_log::chain(&error);
+            let reason = error_chain(&error);
             eprintln!("{reason}");
             report_exit(&reason);
             return FAILURE;
@@ -182,10 +183,7 @@ fn serve(config: Config, pod: Option<statefulset::Arguments>, notices: &[Notice]
             tracing::error!(target: LOG_TARGET, error = error.as_ref(), fatal = true, "failed to start the member");
             let is_lost = error.downcast_ref().is_some_and(node::Error::is_loss);
             let reason = if is_lost { Reason::DataLost } else { Reason::Other };
-            report_exit_reason(
-                reason,
-                &format!("failed to start the member: {}", termination_log::chain(error.as_ref())),
-            );
+            report_exit_reason(reason, &format!("failed to start the member: {}", error_chain(error.as_ref())));
             FAILURE
         }
     }

@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-pub use quorate_format::error_chain as chain;
 use quorate_format::secret;
 
 /// Kubernetes' default `terminationMessagePath`. Kubernetes creates this file in every container.

@@ -16,10 +16,10 @@ mod rafthttp;
 use axum::Router;
 use futures::future::LocalBoxFuture;
 use quorate_consensus::{self as consensus, Handle, StartError};
+use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_jobs::Lessor;
 use quorate_member::data_dir::DataDir;
-use quorate_member::termination_log;
 use quorate_raft::message;
 use quorate_store::{self as store, Store, Writer};
 use quorate_wal::Wal;
@@ -48,7 +48,7 @@ pub fn start(
         match started.await {
             Ok((raft, protocol)) => Ok((raft, PeerRoutes(protocol))),
             Err(driver::Error::Native(error)) => Err(error),
-            Err(error) => Err(StartError::Start(termination_log::chain(&error))),
+            Err(error) => Err(StartError::Start(error_chain(&error))),
         }
     })
 }

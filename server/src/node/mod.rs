@@ -30,10 +30,11 @@ use quorate_api::{admin, client, gateway, peer};
 use quorate_config::url::to_strings;
 use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
+use quorate_format::error_chain;
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_dir::DataDir;
 use quorate_member::full_disk::{DiskFullGate, DiskMonitor};
-use quorate_member::{notify, termination_log};
+use quorate_member::notify;
 use quorate_mixed::PeerRoutes;
 use quorate_store::Store;
 use quorate_telemetry as telemetry;
@@ -190,7 +191,7 @@ async fn run_opened(
 
 /// After WAL replay has failed on a full disk, waits for enough free space to restart.
 async fn wait_for_space(error: &consensus::StartError, disks: DiskMonitor, stop: &CancellationToken) -> ExitReason {
-    let reason = termination_log::chain(error);
+    let reason = error_chain(error);
     tracing::error!(reason, "no space left on the disk of this member to start: waiting for some; nothing is lost");
     match stop.run_until_cancelled(jobs::wait_for_space(disks)).await {
         Some(()) => ExitReason::Lost { reason, is_replaced: false },

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_api::client::{self, auth};
 use quorate_backoff::Backoff;
+use quorate_format::error_chain;
 use quorate_member::data_dir::DataDir;
-use quorate_member::termination_log;
 use tonic::{Code, Status};
 
 /// bcrypt's limit.
@@ -48,13 +48,13 @@ pub async fn reset_if_requested(data_dir: &DataDir, member: &client::Member) {
         return;
     }
     if let Err(error) = reset(&path, member).await {
-        let error = termination_log::chain(&error);
+        let error = error_chain(&error);
         tracing::error!(error, "cannot reset root's password: fix the cause, and restart the member");
         return;
     }
     tracing::warn!(path = %path.display(), "reset root's password from the data directory");
     if let Err(error) = data_dir.clear_password_reset() {
-        let error = termination_log::chain(&error);
+        let error = error_chain(&error);
         tracing::error!(error, "delete the file with root's password, or the next start applies it again");
     }
 }

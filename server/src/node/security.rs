@@ -205,7 +205,7 @@ fn allowed(tls: &Tls) -> AllowedNames {
 
 #[cfg(test)]
 mod tests {
-    use quorate_member::termination_log;
+    use quorate_format::error_chain;
     use quorate_telemetry::capture;
 
     use super::super::test_config::config;
@@ -247,7 +247,7 @@ mod tests {
             ),
         ] {
             let Err(error) = Security::load(&config(&flags)) else { panic!("{flags:?}") };
-            let message = termination_log::chain(&error);
+            let message = error_chain(&error);
             assert!(message.starts_with(expected), "{message}");
         }
     }

@@ -5,12 +5,12 @@ use std::error::Error as _;
 use bytes::Bytes;
 use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
+use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_machine::mark;
 use quorate_machine::threads;
 use quorate_member::data_dir::{self, Loss};
 use quorate_member::identity::Identity;
-use quorate_member::termination_log;
 use quorate_store::{self as store, Store, Writer};
 use quorate_wal::{self as wal, EntryKind, SalvagePreview, Wal};
 
@@ -60,7 +60,7 @@ pub struct SurvivingState {
 impl FaultReport {
     /// Describes the fault, without the repair advice.
     pub fn reason(&self) -> String {
-        self.error.source().map_or_else(|| self.error.to_string(), termination_log::chain)
+        self.error.source().map_or_else(|| self.error.to_string(), error_chain)
     }
 
     pub fn peer_presence(&self) -> PeerPresence {

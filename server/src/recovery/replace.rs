@@ -9,11 +9,11 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::Url;
 use quorate_consensus::{CommittedLost, Replacement, ReplacementClient, ReplacementError};
+use quorate_format::error_chain;
 use quorate_machine::mark;
 use quorate_member::data_dir::Loss;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
-use quorate_member::termination_log;
 use quorate_telemetry::throttle::Throttle;
 use quorate_wal::Wal;
 use tokio::time::Instant;
@@ -96,7 +96,7 @@ impl<H: Host> Recovery<'_, H> {
                 RoundResult::Removed => return Ok(ReplacementOutcome::Removed),
                 RoundResult::NotYet(reasons) => reasons,
             },
-            Err(error) => termination_log::chain(&error),
+            Err(error) => error_chain(&error),
         };
         if attempts.warnings.allows() {
             tracing::warn!(

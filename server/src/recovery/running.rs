@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_consensus::{self as consensus, Change, FatalReason, Remedy, Replacement};
+use quorate_format::error_chain;
 use quorate_machine::{background, threads};
 use quorate_member::data_dir::Loss;
 use quorate_member::full_disk::DiskFullGate;
-use quorate_member::termination_log;
 use quorate_store::Store;
 use quorate_wal::Wal;
 use tokio::time::Instant;
@@ -88,7 +88,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let read = wal.clone();
         let verify_wal: VerifyWal = Arc::new(move |first, bytes| match read.verify(first, bytes) {
             Err(error) if error.is_data_loss() || error.is_unreadable() => {
-                Err(WalFault { first, reason: termination_log::chain(&error), is_transient: !error.is_data_loss() })
+                Err(WalFault { first, reason: error_chain(&error), is_transient: !error.is_data_loss() })
             }
             // Other errors don't indicate a WAL fault.
             found => Ok(found.unwrap_or_default()),
@@ -108,7 +108,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 None => ExitReason::Failed(reason),
             },
             Ok(failure) = wal_failed.wait_for(Option::is_some) => {
-                ExitReason::Failed(failure.as_ref().map(|failure| termination_log::chain(failure)).unwrap_or_default())
+                ExitReason::Failed(failure.as_ref().map(|failure| error_chain(failure)).unwrap_or_default())
             }
             fatal = raft.fatal_reason() => fatal.into(),
             exit = self.watch_data() => exit,
@@ -289,8 +289,8 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let Recovery { data_dir, config, .. } = self.recovery;
         let (raft, former_id) = (&self.raft, self.raft.identity().member_id);
         // Replacement is irreversible, so first check that the new member could write its data.
-        data_dir.check_writable(&config.wal_path()).map_err(|error| termination_log::chain(&error))?;
-        let id = self.recovery.successor(former_id).map_err(|error| termination_log::chain(&error))?;
+        data_dir.check_writable(&config.wal_path()).map_err(|error| error_chain(&error))?;
+        let id = self.recovery.successor(former_id).map_err(|error| error_chain(&error))?;
         self.replacement_requested.set(true);
         let request = async {
             if raft.is_leader() {

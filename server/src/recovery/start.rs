@@ -164,7 +164,7 @@ impl<H: Host> Recovery<'_, H> {
                 RecoveryAction::AcceptCopiedWal => self.accept_copied_wal(&report).await?,
                 RecoveryAction::Stop(StopReason::Fault) | RecoveryAction::Serve => return Err(report.error),
                 RecoveryAction::Stop(StopReason::PeersUnknown) => {
-                    return Err(Error::PeersUnknown(quorate_member::termination_log::chain(&report.error)));
+                    return Err(Error::PeersUnknown(quorate_format::error_chain(&report.error)));
                 }
                 RecoveryAction::Stop(StopReason::Policy) => return Err(Error::Policy(report.reason())),
                 RecoveryAction::Stop(StopReason::Mixed) => return Err(Error::Mixed(report.reason())),

@@ -10,7 +10,7 @@ use axum::Router;
 use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::any;
-use quorate_member::termination_log;
+use quorate_format::error_chain;
 use quorate_telemetry::{command_line, profile};
 
 use super::{plain_error, query};
@@ -108,7 +108,7 @@ fn profile_response(name: &str, profile: Result<Vec<u8>, profile::Error>, failur
     match profile {
         Ok(profile) => attachment(name, profile),
         Err(error) => {
-            let reason = termination_log::chain(&error);
+            let reason = error_chain(&error);
             tracing::warn!(name, reason, "failed to profile");
             error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{failure}: {reason}"))
         }

@@ -38,7 +38,7 @@ pub fn status(refusal: PeerError) -> Status {
         }
         PeerError::Raft(_) => Code::Unavailable,
     };
-    let mut status = Status::new(code, quorate_member::termination_log::chain(&refusal));
+    let mut status = Status::new(code, quorate_format::error_chain(&refusal));
     if let PeerError::Removed = refusal {
         status.metadata_mut().insert(REMOVED_HEADER, MetadataValue::from_static("true"));
     }

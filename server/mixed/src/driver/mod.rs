@@ -14,8 +14,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_consensus::{self as consensus, Handle, Startup, Status, Timing};
+use quorate_format::error_chain;
 use quorate_format::position::Position;
-use quorate_member::{data_dir, termination_log};
+use quorate_member::data_dir;
 use quorate_raft::{Log, Members, Raft, Settings};
 use quorate_store::{self as store, apply::Response};
 use quorate_wal::{self as wal, Entry, EntryKind};
@@ -217,7 +218,7 @@ fn spawn(
         // Its own task turns a panic into an error, which stops the member.
         let outcome = tokio::spawn(driver.run(commands, events)).await.map_err(Error::from).flatten();
         comparing.abort();
-        report.send_modify(|report| report.failure = outcome.err().map(|error| termination_log::chain(&error)));
+        report.send_modify(|report| report.failure = outcome.err().map(|error| error_chain(&error)));
     });
     Ok((handle, Protocol::Mixed(transport, digests)))
 }

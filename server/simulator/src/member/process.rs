@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use quorate_api::{admin, client, listener, peer};
 use quorate_consensus::{self as consensus, Remedy};
+use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_dir::DataDir;
 use quorate_member::full_disk::{DiskFullGate, DiskStatus};
-use quorate_member::termination_log;
 use quorate_mixed::PeerRoutes;
 use quorate_server::node;
 use quorate_server::recovery::{self, OpenedMember, Recovery, StartOutcome, Supervisor};
@@ -95,7 +95,7 @@ impl From<recovery::Error> for ProcessExit {
 }
 
 fn failed(error: impl std::error::Error + 'static) -> ProcessExit {
-    ProcessExit::Failed(termination_log::chain(&error))
+    ProcessExit::Failed(error_chain(&error))
 }
 
 /// Runs a member.

@@ -246,7 +246,7 @@ impl<'a> Service<'a> {
             let timeout = if path.contains("wait=true") { LONG_POLL_TIMEOUT } else { RESPONSE_TIMEOUT };
             let response = match tokio::time::timeout(timeout, self.client.request(request)).await {
                 Ok(Ok(response)) => response,
-                Ok(Err(error)) => return Err(self.unavailable(quorate_member::termination_log::chain(&error))),
+                Ok(Err(error)) => return Err(self.unavailable(quorate_format::error_chain(&error))),
                 Err(_) => return Err(self.unavailable(format!("no response within {timeout:?}"))),
             };
             if !response.status().is_redirection() {

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use quorate_api::waiting::{self, Waiting};
 use quorate_config::Config;
 use quorate_consensus::{NO_MEMBER, Timing};
+use quorate_format::error_chain;
 use quorate_member::data_dir::{self, DataDir, database_to_import};
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
-use quorate_member::termination_log;
 use quorate_telemetry::metrics::Metrics;
 use quorate_tls::net::dial::Dialer;
 
@@ -104,7 +104,7 @@ impl Pod {
 
     /// The error is the reason to keep waiting.
     async fn try_has_only_volume(&self, config: &Config, dial: &Dialer) -> Result<bool, String> {
-        let count = self.scale.get().await.map_err(|error| termination_log::chain(&error))?.pods();
+        let count = self.scale.get().await.map_err(|error| error_chain(&error))?.pods();
         let pods = self.probe(count, dial, Timing::from_config(config).fetch).await;
         plan::are_others_empty(self.ordinal, &pods).ok_or_else(|| format!("the pods are {pods:x?}. {ADVICE}"))
     }

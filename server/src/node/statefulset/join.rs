@@ -9,11 +9,11 @@ use std::{fs, io};
 use quorate_api::waiting::Waiting;
 use quorate_config::Config;
 use quorate_consensus::NO_MEMBER;
+use quorate_format::error_chain;
 use quorate_machine::disk::RealDisk;
 use quorate_member::data_dir::{self, DataDir, FORMER_PREFIX};
 use quorate_member::identity::{Identity, member_id};
 use quorate_member::process_id::ProcessId;
-use quorate_member::termination_log;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
 
@@ -50,7 +50,7 @@ impl Pod {
 
     /// The error is the reason to keep waiting.
     async fn try_identify(&self, config: &Config, dial: &Dialer, member_id: u64) -> Result<BootstrapInfo, String> {
-        let count = self.scale.get().await.map_err(|error| termination_log::chain(&error))?.pods();
+        let count = self.scale.get().await.map_err(|error| error_chain(&error))?.pods();
         let others: Vec<_> = (0..count).filter(|at| *at != self.ordinal).map(|at| self.urls.url(at)).collect();
         let peers = PeerHttpClient::new(config, dial);
         let lists = peers.member_lists(&parse_urls(&others)).await;

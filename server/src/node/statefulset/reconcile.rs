@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_consensus::{self as consensus, Change, Replacement};
-use quorate_member::termination_log;
+use quorate_format::error_chain;
 use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ impl Pod {
             if raft.is_leader()
                 && let Err(error) = self.apply_next_change(raft, dial).await
             {
-                warnings.log("cannot match the members to the StatefulSet yet", &termination_log::chain(&*error));
+                warnings.log("cannot match the members to the StatefulSet yet", &error_chain(&*error));
             }
             tokio::time::sleep(RECONCILE_INTERVAL).await;
         }
@@ -68,7 +68,7 @@ impl Pod {
                     "the StatefulSet was scaled down, and the leader has to remove this member first".to_owned()
                 }
                 Err(error @ scale::Error::Unavailable { .. }) if last_response.elapsed() < API_OUTAGE_TIMEOUT => {
-                    termination_log::chain(&error)
+                    error_chain(&error)
                 }
                 // `helm uninstall` deletes the StatefulSet and the permission to read it.
                 Ok(_) | Err(_) => return,

@@ -12,8 +12,9 @@ use axum::Router;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_api::client::{self, auth};
+use quorate_format::error_chain;
 use quorate_member::data_dir::DataDir;
-use quorate_member::{fetch, termination_log};
+use quorate_member::fetch;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::auth_server::Auth;
 use quorate_store::auth::ROOT;
@@ -88,7 +89,7 @@ impl<'a> PasswordSync<'a> {
             Self { file, member, data_dir, dial, synced: None, peer_checks_left: 0, warnings: Warnings::default() };
         let mut backoff = RETRY_BACKOFF;
         while let Err(error) = sync.enable_auth().await {
-            let error = termination_log::chain(&error);
+            let error = error_chain(&error);
             tracing::warn!(error, "cannot ensure that authentication is enabled; retrying");
             backoff.wait().await;
         }
@@ -132,7 +133,7 @@ impl<'a> PasswordSync<'a> {
 
     async fn sync_or_warn(&mut self) {
         if let Err(error) = self.sync().await {
-            self.warnings.log("cannot apply --root-password-file; retrying", &termination_log::chain(&error));
+            self.warnings.log("cannot apply --root-password-file; retrying", &error_chain(&error));
         }
     }
 
