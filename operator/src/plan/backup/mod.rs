@@ -174,7 +174,7 @@ fn parse_utc(format: &str, text: &str) -> Option<Timestamp> {
 
 /// Returns whether the Job of `backup` has deleted the data of `other`.
 pub fn has_pruned(backup: &EtcdBackup, backup_job: &JobOutcome, other: &EtcdBackup) -> bool {
-    let Some(report) = report(backup_job) else { return false };
+    let Some(Ok(report)) = report(backup_job) else { return false };
     let id = other.status.as_ref().and_then(|status| status.id.as_ref());
     other.spec.store == backup.spec.store && id.is_some_and(|id| report.pruned_ids.contains(id))
 }
@@ -297,11 +297,18 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> Back
     let namespace = observed.backup.namespace().unwrap_or_default();
     let id = job::id(observed.backup);
     status.location = Some(worker::location(&spec.store, &namespace, &spec.cluster_name, &id));
-    let Some(Report { backup: Some(backup), catalogue, prune_message, .. }) = report(&observed.backup_job) else {
-        let message =
-            "the Job has completed, but its pod was deleted before the operator could read the details".to_owned();
-        status.finished = Some(Time(observed.now));
-        return set_phase(observed, status, Phase::Completed, "Completed", message);
+    let (backup, catalogue, prune_message) = match report(&observed.backup_job) {
+        Some(Ok(Report { backup: Some(backup), catalogue, prune_message, .. })) => (backup, catalogue, prune_message),
+        unusable => {
+            let why = match unusable {
+                None => "its pod was deleted before the operator could read the details".to_owned(),
+                Some(Err(error)) => format!("the operator can't decode its report: {error}"),
+                Some(Ok(_)) => "its report describes no backup".to_owned(),
+            };
+            let message = format!("the Job has completed, but {why}");
+            status.finished = Some(Time(observed.now));
+            return set_phase(observed, status, Phase::Completed, "Completed", message);
+        }
     };
     let size = |bytes: u64| quantity::format_bytes(bytes.try_into().unwrap_or(i64::MAX));
     status.revision = Some(backup.revision);
@@ -324,9 +331,9 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> Back
     set_phase(observed, status, Phase::Completed, "Completed", message)
 }
 
-fn report(backup_job: &JobOutcome) -> Option<Report> {
+fn report(backup_job: &JobOutcome) -> Option<serde_json::Result<Report>> {
     let JobOutcome::Succeeded(Some(report)) = backup_job else { return None };
-    Report::deserialize(report).ok()
+    Some(Report::deserialize(report))
 }
 
 fn set_phase(
@@ -411,6 +418,21 @@ mod tests {
         // Kubernetes deletes the Job later, which must not change the result.
         let again = decide(&backup(json!({"status": completed})), |_| {});
         assert_eq!((again.action, again.status), (BackupAction::Nothing, completed));
+    }
+
+    #[test]
+    fn completed_backup_says_why_details_are_missing() {
+        for (report, why) in [
+            (None, "its pod was deleted"),
+            (Some(json!({"backup": {"id": "b"}})), "can't decode its report: missing field `clusterId`"),
+            (Some(json!({})), "its report describes no backup"),
+        ] {
+            let job = JobOutcome::Succeeded(report);
+            let status = decide(&backup(json!({})), |observed| observed.backup_job = job.clone()).status;
+            assert_eq!(status.phase, Some(Phase::Completed));
+            let message = status.message.unwrap();
+            assert!(message.contains(why), "{message}");
+        }
     }
 
     #[test]
