@@ -5,10 +5,9 @@
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
-use super::{member, name};
+use super::{member, name, owned_by};
 use crate::crd::auth::PASSWORD;
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::EtcdCluster;
@@ -71,15 +70,8 @@ pub fn login_secret(cluster: &EtcdCluster, current: &str, next: Option<&str>) ->
 
 /// Builds a Secret that the cluster owns, so that it is deleted with the cluster.
 fn secret(cluster: &EtcdCluster, name: String, data: &[(&str, &str)]) -> Secret {
-    let owner = cluster.name_any();
     Secret {
-        metadata: ObjectMeta {
-            name: Some(name),
-            namespace: cluster.namespace(),
-            labels: Some(member::cluster_labels(&owner)),
-            owner_references: Some(member::owner(cluster).into_iter().collect()),
-            ..ObjectMeta::default()
-        },
+        metadata: owned_by(cluster, name, member::cluster_labels(&cluster.name_any())),
         data: Some(data.iter().map(|&(key, value)| (key.to_owned(), ByteString(value.into()))).collect()),
         ..Secret::default()
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
-use super::name;
+use super::{name, owned_by};
 use crate::crd::bootstrap::Spanning;
 use crate::crd::label;
 use crate::crd::member::Begins;
@@ -60,13 +60,7 @@ fn new_member(
     initial_cluster: Option<String>,
 ) -> EtcdMember {
     EtcdMember {
-        metadata: ObjectMeta {
-            name: Some(name.to_owned()),
-            namespace: cluster.namespace(),
-            labels: Some(labels(&cluster.name_any(), name)),
-            owner_references: Some(owner(cluster).into_iter().collect()),
-            ..ObjectMeta::default()
-        },
+        metadata: owned_by(cluster, name.to_owned(), labels(&cluster.name_any(), name)),
         spec: EtcdMemberSpec {
             cluster: cluster.name_any(),
             token: format!("{}-{}", cluster.name_any(), cluster.uid().unwrap_or_default()),

@@ -8,21 +8,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{Resource, ResourceExt};
 
-use super::member::{cluster_labels, owner};
-use super::name;
+use super::member::cluster_labels;
+use super::{name, owned_by};
 use crate::crd::label;
 use crate::crd::services::{Eviction, Exposure};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 use crate::quorum_size::quorum_size;
 
 fn metadata(cluster: &EtcdCluster, name: String) -> ObjectMeta {
-    ObjectMeta {
-        name: Some(name),
-        namespace: cluster.namespace(),
-        labels: Some(cluster_labels(&cluster.name_any())),
-        owner_references: Some(owner(cluster).into_iter().collect()),
-        ..ObjectMeta::default()
-    }
+    owned_by(cluster, name, cluster_labels(&cluster.name_any()))
 }
 
 /// Returns a selector for all members of the cluster.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
 use k8s_openapi::api::core::v1::{ContainerPort, Secret};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
-use kube::{Resource, ResourceExt};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use kube::ResourceExt;
 
 use super::worker::{self, BackupCommand};
 use super::{job, origin};
@@ -14,8 +14,8 @@ use crate::crd::label;
 use crate::crd::schedule::Recorder;
 use crate::crd::store::Worker;
 use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster, EtcdMember};
-use crate::desired::name;
 use crate::desired::pod::probe;
+use crate::desired::{name, owned_by};
 
 /// Port on which the PITR recorder and the migration mirror serve their status.
 pub const STATUS_PORT: u16 = 8081;
@@ -53,13 +53,11 @@ pub fn recorder(
     command.identity(spec.encryption.as_ref());
     command.flag("interval-ms", recorder.interval_ms);
     let labels = worker::labels(label::SCHEDULE, &schedule.name_any());
-    let owner = schedule.controller_owner_ref(&());
-    deployment(command, &spec.worker, recorder_name(&schedule.name_any()), namespace, labels, owner, image)
+    deployment(command, &spec.worker, owned_by(schedule, recorder_name(&schedule.name_any()), labels), image)
 }
 
 /// Returns the Deployment that copies all writes from another etcd to this cluster.
 pub fn mirror(cluster: &EtcdCluster, source: &origin::SourceEtcd, to: &EtcdMember, image: &str) -> Deployment {
-    let namespace = cluster.namespace().unwrap_or_default();
     let mut command = BackupCommand::new("mirror");
     origin::add_source_etcd(&mut command, source, "from", "from-");
     command.flag("to", name::client_url(cluster, to));
@@ -67,35 +65,23 @@ pub fn mirror(cluster: &EtcdCluster, source: &origin::SourceEtcd, to: &EtcdMembe
     let name = mirror_name(&cluster.name_any());
     command.secret("token", &name, TOKEN_DIR);
     command.flag("token-file", format!("{TOKEN_DIR}/{TOKEN_KEY}"));
-    let labels = worker::labels(label::MIGRATION, &cluster.name_any());
-    let owner = cluster.controller_owner_ref(&());
-    deployment(command, &source.spec.worker, name, namespace, labels, owner, image)
+    deployment(command, &source.spec.worker, mirror_metadata(cluster), image)
+}
+
+fn mirror_metadata(cluster: &EtcdCluster) -> ObjectMeta {
+    owned_by(cluster, mirror_name(&cluster.name_any()), worker::labels(label::MIGRATION, &cluster.name_any()))
 }
 
 /// Returns the Secret with the token that authorizes a cutover.
 pub fn token_secret(cluster: &EtcdCluster, token: &str) -> Secret {
     Secret {
-        metadata: ObjectMeta {
-            name: Some(mirror_name(&cluster.name_any())),
-            namespace: cluster.namespace(),
-            labels: Some(worker::labels(label::MIGRATION, &cluster.name_any())),
-            owner_references: Some(cluster.controller_owner_ref(&()).into_iter().collect()),
-            ..ObjectMeta::default()
-        },
+        metadata: mirror_metadata(cluster),
         data: Some(BTreeMap::from([(TOKEN_KEY.to_owned(), ByteString(token.as_bytes().to_vec()))])),
         ..Secret::default()
     }
 }
 
-fn deployment(
-    mut command: BackupCommand,
-    worker: &Worker,
-    name: String,
-    namespace: String,
-    labels: BTreeMap<String, String>,
-    owner: Option<OwnerReference>,
-    image: &str,
-) -> Deployment {
+fn deployment(mut command: BackupCommand, worker: &Worker, metadata: ObjectMeta, image: &str) -> Deployment {
     command.flag("listen", format!("0.0.0.0:{STATUS_PORT}"));
     command.flag("report", worker::TERMINATION_LOG);
     let mut container = command.container(image, worker);
@@ -106,16 +92,10 @@ fn deployment(
     }]);
     container.liveness_probe = Some(probe("/livez", i32::from(STATUS_PORT), 10, 3));
     container.readiness_probe = Some(probe("/readyz", i32::from(STATUS_PORT), 2, 3));
-    let selector = LabelSelector { match_labels: Some(labels.clone()), ..LabelSelector::default() };
-    let template = command.pod(container, worker, labels.clone());
+    let selector = LabelSelector { match_labels: metadata.labels.clone(), ..LabelSelector::default() };
+    let template = command.pod(container, worker, metadata.labels.clone().unwrap_or_default());
     Deployment {
-        metadata: ObjectMeta {
-            name: Some(name),
-            namespace: Some(namespace),
-            labels: Some(labels),
-            owner_references: Some(owner.into_iter().collect()),
-            ..ObjectMeta::default()
-        },
+        metadata,
         spec: Some(DeploymentSpec {
             replicas: Some(1),
             selector,

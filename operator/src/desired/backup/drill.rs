@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::{Resource, ResourceExt};
+use kube::ResourceExt;
 
 use crate::crd::bootstrap::{Bootstrap, Origin};
 use crate::crd::label;
 use crate::crd::pod::PodTemplate;
 use crate::crd::storage::{Policy, Reclaim, Storage};
 use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster, EtcdClusterSpec};
-use crate::desired::volume;
+use crate::desired::{owned_by, volume};
 use crate::digest;
 
 /// Name prefix of a restore drill's temporary cluster. Alerts ignore such clusters, so users should avoid the prefix.
@@ -35,16 +34,10 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
         bump_revision: 0,
         worker: schedule.spec.worker.clone(),
     };
-    let metadata = ObjectMeta {
-        name: Some(name(schedule)),
-        namespace: schedule.namespace(),
-        labels: Some(BTreeMap::from([
-            (label::MANAGED_BY.0.to_owned(), label::MANAGED_BY.1.to_owned()),
-            (label::SCHEDULE.to_owned(), schedule.name_any()),
-        ])),
-        owner_references: Some(schedule.controller_owner_ref(&()).into_iter().collect()),
-        ..ObjectMeta::default()
-    };
+    let labels = BTreeMap::from([
+        (label::MANAGED_BY.0.to_owned(), label::MANAGED_BY.1.to_owned()),
+        (label::SCHEDULE.to_owned(), schedule.name_any()),
+    ]);
     let spec = EtcdClusterSpec {
         replicas: 1,
         version: spec.version.clone(),
@@ -75,5 +68,5 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
         policy: None,
         takeover: None,
     };
-    EtcdCluster { metadata, spec, status: None }
+    EtcdCluster { metadata: owned_by(schedule, name(schedule), labels), spec, status: None }
 }

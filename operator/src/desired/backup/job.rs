@@ -1,11 +1,9 @@
 //! Jobs that take, delete and fetch backups, and that bring a prefix back.
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt};
 
 use super::fetch;
@@ -19,7 +17,7 @@ use crate::crd::store::Worker;
 use crate::crd::undo::{ExpiredLeases, LiveLeases, Newer, Undo};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore};
 use crate::desired::auth::RootAccess;
-use crate::desired::{member, name, pod};
+use crate::desired::{member, name, owned_by, pod};
 
 /// How long a finished Job and its pods' logs are retained.
 const TTL_SECONDS: i32 = 24 * 3600;
@@ -111,9 +109,8 @@ pub fn take(
         keep_last.iter().for_each(|number| command.flag("keep-last", number));
         keep_for.iter().for_each(|time| command.flag("keep-for", time));
     }
-    let owner = backup.controller_owner_ref(&());
-    let meta = JobMeta { name: backup_job_name(&backup.name_any()), namespace, owner, label: label::BACKUP };
-    job(command, &spec.worker, meta, image, spec.retries, spec.deadline_seconds)
+    let metadata = job_metadata(backup, backup_job_name(&backup.name_any()), label::BACKUP);
+    job(command, &spec.worker, metadata, image, spec.retries, spec.deadline_seconds)
 }
 
 /// Returns the Job that deletes a backup's data from the store.
@@ -125,9 +122,8 @@ pub fn delete(backup: &EtcdBackup, image: &str) -> Job {
     // as Velero recreates the object.
     command.flag("id", backup.status.as_ref().and_then(|status| status.id.clone()).unwrap_or_else(|| id(backup)));
     command.store(&spec.store, &namespace, &spec.cluster_name);
-    let owner = backup.controller_owner_ref(&());
-    let meta = JobMeta { name: delete_job_name(&backup.name_any()), namespace, owner, label: label::BACKUP };
-    job(command, &spec.worker, meta, image, spec.retries, DELETE_DEADLINE_SECONDS)
+    let metadata = job_metadata(backup, delete_job_name(&backup.name_any()), label::BACKUP);
+    job(command, &spec.worker, metadata, image, spec.retries, DELETE_DEADLINE_SECONDS)
 }
 
 /// Timeout of the delete Job including retries. It blocks deletion of the EtcdBackup, and possibly of its namespace.
@@ -154,11 +150,9 @@ pub fn fetch(
         worker_image: image,
         volume_bytes: None,
     };
-    let namespace = restore.namespace().unwrap_or_default();
-    let owner = restore.controller_owner_ref(&());
-    let meta = JobMeta { name: fetch_job_name(&restore.name_any()), namespace, owner, label: label::RESTORE };
-    let pod = fetch::standalone_pod(pod::pod(cluster, member, &params), meta.labels());
-    job_from_pod(pod, meta, FETCH_RETRIES, FETCH_DEADLINE_SECONDS)
+    let metadata = job_metadata(restore, fetch_job_name(&restore.name_any()), label::RESTORE);
+    let pod = fetch::standalone_pod(pod::pod(cluster, member, &params), metadata.labels.clone().unwrap_or_default());
+    job_from_pod(pod, metadata, FETCH_RETRIES, FETCH_DEADLINE_SECONDS)
 }
 
 /// One of the two Jobs of an undo.
@@ -224,52 +218,34 @@ pub fn undo(
     add_endpoints(&mut command, cluster, members);
     command.spool(&source.worker);
     command.flag("spool", worker::SPOOL_DIR);
-    let (name, owner) = (stage.job_name(&restore.name_any()), restore.controller_owner_ref(&()));
-    let meta = JobMeta { name, namespace: source.namespace, owner, label: label::RESTORE };
-    job(command, &source.worker, meta, image, retries, FETCH_DEADLINE_SECONDS)
+    let metadata = job_metadata(restore, stage.job_name(&restore.name_any()), label::RESTORE);
+    job(command, &source.worker, metadata, image, retries, FETCH_DEADLINE_SECONDS)
 }
 
-struct JobMeta {
-    name: String,
-    namespace: String,
-    owner: Option<OwnerReference>,
-    /// Key of a label whose value is the owner's name.
-    label: &'static str,
-}
-
-impl JobMeta {
-    fn labels(&self) -> BTreeMap<String, String> {
-        worker::labels(self.label, self.owner.as_ref().map_or("", |owner| &owner.name))
-    }
+/// `label` is the key of a label whose value is the owner's name.
+fn job_metadata(owner: &impl Resource<DynamicType = ()>, name: String, label: &str) -> ObjectMeta {
+    owned_by(owner, name, worker::labels(label, &owner.name_any()))
 }
 
 fn job(
     mut command: BackupCommand,
     worker: &Worker,
-    meta: JobMeta,
+    metadata: ObjectMeta,
     image: &str,
     retries: i32,
     deadline_seconds: i64,
 ) -> Job {
     command.flag("report", worker::TERMINATION_LOG);
-    let pod = command.pod(command.container(image, worker), worker, meta.labels());
-    job_from_pod(pod, meta, retries, deadline_seconds)
+    let pod = command.pod(command.container(image, worker), worker, metadata.labels.clone().unwrap_or_default());
+    job_from_pod(pod, metadata, retries, deadline_seconds)
 }
 
-fn job_from_pod(mut pod: PodTemplateSpec, meta: JobMeta, retries: i32, deadline_seconds: i64) -> Job {
-    let labels = meta.labels();
-    let JobMeta { name, namespace, owner, .. } = meta;
+fn job_from_pod(mut pod: PodTemplateSpec, metadata: ObjectMeta, retries: i32, deadline_seconds: i64) -> Job {
     if let Some(spec) = &mut pod.spec {
         spec.restart_policy = Some("Never".to_owned());
     }
     Job {
-        metadata: ObjectMeta {
-            name: Some(name),
-            namespace: Some(namespace),
-            labels: Some(labels),
-            owner_references: Some(owner.into_iter().collect()),
-            ..ObjectMeta::default()
-        },
+        metadata,
         spec: Some(JobSpec {
             backoff_limit: Some(retries),
             active_deadline_seconds: Some(deadline_seconds),
