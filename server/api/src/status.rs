@@ -224,6 +224,11 @@ pub fn no_leader_elected() -> Status {
     Status::new(Code::Unknown, "election: no leader")
 }
 
+/// Returns the error for a response of the wrong type from the store, which is always a bug.
+pub fn wrong_response() -> Status {
+    Status::internal("etcdserver: unexpected response type for the request")
+}
+
 pub fn not_elected() -> Status {
     Status::new(Code::Unknown, "election: not leader")
 }

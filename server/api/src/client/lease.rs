@@ -121,7 +121,7 @@ impl Lease for Service {
         let request = pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::LeaseGrant(mut response) = response else {
-            return Err(Status::internal("etcdserver: unexpected response type for the request"));
+            return Err(status::wrong_response());
         };
         self.member.fill_header(&mut response.header);
         Ok(Response::new(response))
@@ -135,7 +135,7 @@ impl Lease for Service {
         let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::LeaseRevoke(mut response) = response else {
-            return Err(Status::internal("etcdserver: unexpected response type for the request"));
+            return Err(status::wrong_response());
         };
         self.member.fill_header(&mut response.header);
         Ok(Response::new(response))

@@ -166,7 +166,7 @@ impl Authenticator {
             };
             let request = pb::InternalRaftRequest { authenticate: Some(request), ..Default::default() };
             let apply::Response::Authenticate(token) = raft.propose(request).await.map_err(status::raft)? else {
-                return Err(Status::internal("etcdserver: unexpected response type for the request"));
+                return Err(status::wrong_response());
             };
             if store.auth().revision() == registry.revision() {
                 return Ok(token);

@@ -234,7 +234,7 @@ impl Contender {
 /// Returns the first key-value pair of the range response at index `index` in a transaction response.
 pub(super) fn first_kv(txn: &pb::TxnResponse, index: usize) -> Result<Option<KeyValue>, Status> {
     let Some(Response::ResponseRange(range)) = txn.responses.get(index).and_then(|op| op.response.as_ref()) else {
-        return Err(Status::internal("etcdserver: unexpected response type for the request"));
+        return Err(crate::status::wrong_response());
     };
     let pair = range.kvs.first().map(|pair| pair.decode()).transpose();
     pair.map_err(|error| Status::internal(format!("etcdserver: a pair can't be read: {error}")))

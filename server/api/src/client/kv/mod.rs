@@ -139,11 +139,6 @@ async fn validate_txn(request: pb::TxnRequest, max_ops: usize) -> Result<pb::Txn
     background::run("txn", check).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// Returns the error for a response of the wrong type from the store, which is always a bug.
-fn unexpected_response() -> Status {
-    Status::internal("etcdserver: unexpected response type for the request")
-}
-
 /// Returns etcd's attributes for the trace span, except the keys.
 fn range_attributes(request: &pb::RangeRequest) -> Vec<KeyValue> {
     vec![
@@ -204,7 +199,7 @@ impl Service {
         self.member.check_quota(quota::put(&request)).await?;
         let request = Box::new(pb::InternalRaftRequest { put: Some(request), ..Default::default() });
         let response = self.member.propose(credentials, request).await?;
-        let apply::Response::Put(mut response) = response else { return Err(unexpected_response()) };
+        let apply::Response::Put(mut response) = response else { return Err(status::wrong_response()) };
         self.member.fill_header(&mut response.header);
         Ok(response)
     }
@@ -218,7 +213,7 @@ impl Service {
         let _span = traces::child_span("delete_range", Vec::new);
         let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
         let response = self.member.propose(credentials, request).await?;
-        let apply::Response::DeleteRange(mut response) = response else { return Err(unexpected_response()) };
+        let apply::Response::DeleteRange(mut response) = response else { return Err(status::wrong_response()) };
         self.member.fill_header(&mut response.header);
         Ok(response)
     }
@@ -235,7 +230,7 @@ impl Service {
             self.member.check_quota(quota::txn(&request)).await?;
             let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
             let response = self.member.propose(credentials, request).await?;
-            let apply::Response::Txn(response) = response else { return Err(unexpected_response()) };
+            let apply::Response::Txn(response) = response else { return Err(status::wrong_response()) };
             response
         };
         self.member.fill_header(&mut response.header);
@@ -252,7 +247,7 @@ impl Service {
         });
         let internal = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
         let response = self.member.propose(credentials, internal).await?;
-        let apply::Response::Compaction(mut response) = response else { return Err(unexpected_response()) };
+        let apply::Response::Compaction(mut response) = response else { return Err(status::wrong_response()) };
         if request.physical {
             self.member.store().wait_compaction(request.revision).await.map_err(status::store)?;
         }

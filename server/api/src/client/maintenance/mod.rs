@@ -106,7 +106,7 @@ impl Maintenance for Service {
             let internal = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
             let response = self.member.propose(&Credentials::default(), internal).await?;
             let apply::Response::Alarm(response) = response else {
-                return Err(Status::internal("etcdserver: unexpected response type for the request"));
+                return Err(status::wrong_response());
             };
             response
         };

@@ -19,6 +19,7 @@ use super::send_timer::SendTimer;
 use super::session::Session;
 use super::{body, termination};
 use crate::client::InProcess;
+use crate::status;
 
 /// Memory of a response in the JSON gateway, relative to gRPC. The gateway also holds it encoded, decoded and as text.
 const JSON_COPIES: usize = 4;
@@ -123,12 +124,12 @@ impl Watch for Service {
     async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<ResponseStream>, Status> {
         let shared = Arc::clone(&self.shared);
         if shared.shutdown.is_cancelled() {
-            return Err(termination::stopped());
+            return Err(status::stopped());
         }
         let (metadata, extensions, requests) = request.into_parts();
         let needs_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
         if needs_leader && !*shared.has_leader.borrow() {
-            return Err(termination::no_leader());
+            return Err(status::no_leader());
         }
         let end = termination::wait(
             shared.shutdown.clone(),

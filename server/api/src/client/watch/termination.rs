@@ -6,13 +6,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-pub(super) fn stopped() -> Status {
-    Status::unavailable("etcdserver: server stopped")
-}
-
-pub(super) fn no_leader() -> Status {
-    Status::unavailable("etcdserver: no leader")
-}
+use crate::status::{no_leader, stopped};
 
 /// Waits until the stream must close, and returns its final status. `has_leader` is `Some` if the client requires a
 /// leader.
