@@ -1,7 +1,7 @@
 //! Client side of TLS connections.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::ClientConfig;
@@ -35,6 +35,15 @@ pub struct Settings {
     pub server_name: Option<String>,
     pub allowed: AllowedNames,
     pub protocol: Protocol,
+}
+
+/// Pairs a certificate file with its key file. Fails with `incomplete` if only one of them is given.
+pub fn key_pair<E>(cert: Option<&Path>, key: Option<&Path>, incomplete: E) -> Result<Option<(PathBuf, PathBuf)>, E> {
+    match (cert, key) {
+        (Some(cert), Some(key)) => Ok(Some((cert.to_owned(), key.to_owned()))),
+        (None, None) => Ok(None),
+        _ => Err(incomplete),
+    }
 }
 
 /// TLS connector that hot-reloads its certificate files.

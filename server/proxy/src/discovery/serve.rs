@@ -120,11 +120,7 @@ fn upstream(arguments: &Serve, embedded_socket: &Path) -> Result<Upstream, Error
         let embedded_socket = format!("unix://{}", embedded_socket.display());
         return Ok(Upstream::new(&[embedded_socket], false, Dialer::default(), settings)?);
     }
-    let pair = match (cert, key) {
-        (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
-        (None, None) => None,
-        _ => return Err(Error::IncompleteKeyPair("cert", "key")),
-    };
+    let pair = client::key_pair(cert.as_deref(), key.as_deref(), Error::IncompleteKeyPair("cert", "key"))?;
     let uses_tls = pair.is_some() || cacert.is_some();
     let has_tls_endpoint =
         endpoints.iter().any(|endpoint| Address::parse(endpoint, false).is_ok_and(|address| address.is_tls()));

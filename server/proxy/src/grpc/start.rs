@@ -233,11 +233,7 @@ struct UpstreamTls {
 
 fn connector(arguments: &GrpcProxy) -> Result<UpstreamTls, Error> {
     let GrpcProxy { cert, key, cacert, insecure_skip_tls_verify, .. } = arguments;
-    let pair = match (cert, key) {
-        (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
-        (None, None) => None,
-        _ => return Err(Error::IncompleteKeyPair("cert", "key")),
-    };
+    let pair = client::key_pair(cert.as_deref(), key.as_deref(), Error::IncompleteKeyPair("cert", "key"))?;
     if let Some((path, _)) = &pair
         && let Some(name) = peer::read_common_name(path)?.filter(|name| !name.is_empty())
     {

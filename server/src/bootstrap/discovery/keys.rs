@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::{self as pb, range_request, watch_request};
-use quorate_tls::client::{Connector, Settings};
+use quorate_tls::client::{Connector, Settings, key_pair};
 use quorate_tls::net::address::{self, Address};
 use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc;
@@ -201,11 +201,7 @@ impl<'a> Registry<'a> {
 
 /// Returns a channel for each endpoint. It connects on first use.
 fn connect(discovery: &DiscoveryV3) -> Result<Vec<Channel>, Error> {
-    let pair = match (&discovery.cert, &discovery.key) {
-        (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
-        (None, None) => None,
-        _ => return Err(Error::IncompleteKeyPair),
-    };
+    let pair = key_pair(discovery.cert.as_deref(), discovery.key.as_deref(), Error::IncompleteKeyPair)?;
     let wants_tls = pair.is_some() || discovery.cacert.is_some() || !discovery.insecure_transport;
     let parse = |endpoint: &String| {
         let failed = |source| Error::Endpoint { endpoint: secret::address(endpoint), source };

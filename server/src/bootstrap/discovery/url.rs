@@ -11,7 +11,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use quorate_config::DiscoveryV2;
-use quorate_tls::client::{Connector, Settings};
+use quorate_tls::client::{Connector, Settings, key_pair};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 
@@ -85,11 +85,7 @@ struct Listing {
 
 impl<'a> Service<'a> {
     fn new(discovery: &'a DiscoveryV2) -> Result<Self, Error> {
-        let pair = match (&discovery.cert, &discovery.key) {
-            (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
-            (None, None) => None,
-            _ => return Err(Error::IncompleteKeyPair),
-        };
+        let pair = key_pair(discovery.cert.as_deref(), discovery.key.as_deref(), Error::IncompleteKeyPair)?;
         let dial = match discovery.url.starts_with("https://") {
             true => Dialer::new(Connector::new(Settings {
                 pair,
