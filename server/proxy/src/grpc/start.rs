@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::listener::{self, Endpoint, Listener, ListenerTls};
-use quorate_config::{TlsVersion, Url, url};
+use quorate_config::{Url, url};
 use quorate_proto::insight::insight_server::InsightServer;
 use quorate_proto::policy::policy_server::PolicyServer;
 use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
@@ -268,15 +268,11 @@ fn server_tls(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
     };
     let version = |flag, text: &str| match text {
         "" => Ok(None),
-        "TLS1.2" => Ok(Some(TlsVersion::V1_2)),
-        "TLS1.3" => Ok(Some(TlsVersion::V1_3)),
+        "TLS1.2" => Ok(Some(Version::V1_2)),
+        "TLS1.3" => Ok(Some(Version::V1_3)),
         _ => Err(Error::Value { flag, given: text.to_owned(), reason: "use TLS1.2 or TLS1.3".to_owned() }),
     };
-    let convert = |version| match version {
-        TlsVersion::V1_2 => Version::V1_2,
-        TlsVersion::V1_3 => Version::V1_3,
-    };
-    let min = version("tls-min-version", &arguments.tls_min_version)?.unwrap_or(TlsVersion::V1_2);
+    let min = version("tls-min-version", &arguments.tls_min_version)?.unwrap_or(Version::V1_2);
     let max = version("tls-max-version", &arguments.tls_max_version)?;
     let acceptor = server::Acceptor::new(server::Settings {
         cert,
@@ -285,7 +281,7 @@ fn server_tls(arguments: &GrpcProxy) -> Result<Option<ListenerTls>, Error> {
         ca_file: arguments.trusted_ca_file.clone(),
         crl_file: arguments.client_crl_file.clone(),
         allowed: AllowedNames::default(),
-        protocol: Protocol::new(convert(min), max.map(convert), &arguments.listen_cipher_suites)?,
+        protocol: Protocol::new(min, max, &arguments.listen_cipher_suites)?,
     })?;
     Ok(Some(ListenerTls { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, verify_san: false }))
 }
