@@ -6,7 +6,8 @@ use quorate_proto::served::etcdserverpb as pb;
 use super::{execution::Execution, header, policy::check_quotas};
 use crate::{
     error::{Error, RequestError},
-    kv::{ReadSource, index::KeyRange, row::KeyValueRef, visit_page},
+    kv::row::{KeyValueRef, parse_row},
+    kv::{ReadSource, index::KeyRange, visit_page},
     policy::quotas::Write,
 };
 
@@ -58,7 +59,7 @@ fn parse(row: Option<&Bytes>) -> Result<KeyValueRef<'_>, Error> {
     match row {
         // The key existed when the request was checked. An earlier operation of the same transaction has deleted it.
         None => Ok(KeyValueRef::default()),
-        Some(row) => KeyValueRef::parse(row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned())),
+        Some(row) => parse_row(row),
     }
 }
 

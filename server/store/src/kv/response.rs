@@ -11,7 +11,8 @@ use quorate_proto::{
     },
 };
 
-use super::{ReadSource, Selection, row::KeyValueRef, selection::SelectedVersion};
+use super::row::{KeyValueRef, parse_row};
+use super::{ReadSource, Selection, selection::SelectedVersion};
 use crate::{
     apply::header,
     error::{Error, RequestError},
@@ -95,7 +96,7 @@ fn rows_sorted_by_value(
     source.reserve(found.iter().map(|found| 2 * size_of::<(Bytes, Bytes)>() + found.key.len()).sum())?;
     let mut rows = Vec::with_capacity(found.len());
     for row in unsorted {
-        let value = row.slice_ref(parse(&row)?.value);
+        let value = row.slice_ref(parse_row(&row)?.value);
         rows.push((value, row));
     }
     sort_by(&mut rows, order, |a, b| a.0.cmp(&b.0));
@@ -114,9 +115,5 @@ fn key_only(found: &SelectedVersion) -> EncodedKeyValue {
 }
 
 fn without_value(row: &Bytes) -> Result<EncodedKeyValue, Error> {
-    Ok(KeyValueRef { value: &[], ..parse(row)? }.encode().into())
-}
-
-fn parse(row: &[u8]) -> Result<KeyValueRef<'_>, Error> {
-    KeyValueRef::parse(row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))
+    Ok(KeyValueRef { value: &[], ..parse_row(row)? }.encode().into())
 }

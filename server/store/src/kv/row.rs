@@ -5,6 +5,7 @@ use quorate_format::protobuf::{put_varint, take_varint, varint_len};
 use quorate_format::revision::{REVISION_BYTES, RevisionKey};
 
 use super::revision::Revision;
+use crate::error::Error;
 
 const TOMBSTONE_KEY_BYTES: usize = REVISION_BYTES + 1;
 
@@ -130,6 +131,11 @@ impl<'a> KeyValueRef<'a> {
         }
         Some(pair)
     }
+}
+
+/// Parses a row that the index refers to, which must be valid.
+pub(crate) fn parse_row(row: &[u8]) -> Result<KeyValueRef<'_>, Error> {
+    KeyValueRef::parse(row).ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))
 }
 
 /// Returns the position of the key's bytes in the result of [`KeyValueRef::encode`].

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
 use self::condition::Condition;
-use super::{ReadSource, row::KeyValueRef};
+use super::ReadSource;
+use super::row::{KeyValueRef, parse_row};
 use crate::error::Error;
 
 /// Up to this many compares of single keys are looked up one by one, which is faster than sorting them.
@@ -33,6 +34,5 @@ fn look_up(source: &impl ReadSource, compare: &pb::Compare) -> Result<bool, Erro
 
 /// Parses a row, if one was needed.
 fn parse(row: Option<&Bytes>) -> Result<KeyValueRef<'_>, Error> {
-    let pair = row.map_or(Some(KeyValueRef::default()), |row| KeyValueRef::parse(row));
-    pair.ok_or_else(|| Error::Corrupt("a key's row cannot be read".to_owned()))
+    row.map_or(Ok(KeyValueRef::default()), |row| parse_row(row))
 }
