@@ -1,17 +1,16 @@
 //! Creates and updates a cluster's Services, PDB, PVCs and pods. Each reconcile does this before it executes its step.
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use super::objects::{Error, ensure, ensure_owned, sync_all};
+use super::objects::{Error, ensure, ensure_owned, patch_metadata, sync_all};
 use super::pv;
 use super::refusal::Refusals;
 use crate::crd::label::{self, FIELD_MANAGER};
 use crate::crd::services::Budget;
-use crate::crd::v1alpha1::EtcdMember;
 use crate::desired;
 use crate::desired::volume::INSTANCE_LABEL;
 use crate::kubernetes::is_owned_by;
@@ -33,7 +32,7 @@ pub async fn ensure_all(
     let pdbs = owned(world, cache::for_cluster(&caches.pdbs, &world.cluster));
     sync_all(client, namespace, &pdbs, desired_pdb(world), refusals).await?;
     for member in &world.members {
-        let patched = sync_pvc_metadata(client, namespace, world, member).await;
+        let patched = sync_pvc_metadata(client, world, member).await;
         if member.pvc.as_ref().is_some_and(desired::volume::is_owned_by_restore) {
             // While the EtcdRestore owns the PVC, deleting the EtcdRestore would delete the volume. So the member may
             // start only after the owner was changed.
@@ -42,7 +41,7 @@ pub async fn ensure_all(
             refusals.record(patched)?;
         }
         refusals.record(pv::reconcile(client, namespace, world, member).await)?;
-        refusals.record(annotate_expansion(client, namespace, world, member).await)?;
+        refusals.record(annotate_expansion(client, world, member).await)?;
         if pods::needs_pvc(world, member) {
             let pvc = desired::volume::pvc(&world.cluster, &member.object);
             let what = format!("the PVC of {}, built from spec.storage", member.name());
@@ -54,24 +53,22 @@ pub async fn ensure_all(
         }
         if let Some(pod) = member.pod.as_ref().filter(|pod| pods::has_stale_certificates(world, pod)) {
             let hash = &world.certificates.hash;
-            refusals.record(
-                patch_pod_metadata(client, namespace, pod, json!({"annotations": {label::CERTIFICATES: hash}})).await,
-            )?;
+            refusals
+                .record(patch_pod_metadata(client, pod, json!({"annotations": {label::CERTIFICATES: hash}})).await)?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|pod| pods::blocks_autoscaler(world, pod)) {
-            refusals.record(
-                patch_pod_metadata(client, namespace, pod, json!({"annotations": {label::EVICTABLE: "true"}})).await,
-            )?;
+            refusals
+                .record(patch_pod_metadata(client, pod, json!({"annotations": {label::EVICTABLE: "true"}})).await)?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|_| pods::could_rebootstrap(member)) {
             let existing = json!({"annotations": {label::STATE: desired::pod::EXISTING}});
-            refusals.record(patch_pod_metadata(client, namespace, pod, existing).await)?;
+            refusals.record(patch_pod_metadata(client, pod, existing).await)?;
         }
     }
     for member in &world.retired {
         refusals.record(pv::reconcile(client, namespace, world, member).await)?;
     }
-    refusals.record(label_voters(client, namespace, world).await)?;
+    refusals.record(label_voters(client, world).await)?;
     Ok(())
 }
 
@@ -151,7 +148,7 @@ pub async fn sync_pod_monitor(client: &Client, namespace: &str, world: &World) -
 /// Updates the metadata of a member's PVC. The owner reference decides whether the PVC is deleted with the cluster. An
 /// annotation records which cluster's data it holds. The instance label, which release 82d7c89 added, is removed
 /// because it makes Argo CD prune the PVC.
-async fn sync_pvc_metadata(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
+async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> kube::Result<()> {
     let Some(volume) = &member.pvc else { return Ok(()) };
     // This cluster is still bootstrapping from PVCs that an earlier cluster left behind. Don't take ownership of them
     // yet: if the user deletes the EtcdCluster to retry, Kubernetes would delete the PVCs too.
@@ -164,26 +161,22 @@ async fn sync_pvc_metadata(client: &Client, namespace: &str, world: &World, memb
     if volume.owner_references() == owners && !volume.labels().contains_key(INSTANCE_LABEL) && is_annotated {
         return Ok(());
     }
-    let volumes: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let metadata =
         json!({"ownerReferences": owners, "annotations": wanted.annotations(), "labels": {INSTANCE_LABEL: null}});
-    let patch = Patch::Merge(json!({"metadata": metadata}));
-    volumes.patch_metadata(&volume.name_any(), &PatchParams::default(), &patch).await.map(drop)
+    patch_metadata(client, volume, metadata).await
 }
 
 /// Adds or removes the EtcdMember annotations that track an offline volume expansion.
-async fn annotate_expansion(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
+async fn annotate_expansion(client: &Client, world: &World, member: &Member) -> kube::Result<()> {
     let annotations = offline_expansion::annotation_changes(world, member);
     if annotations.is_empty() {
         return Ok(());
     }
-    let members: Api<EtcdMember> = Api::namespaced(client.clone(), namespace);
-    let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
-    members.patch_metadata(&member.name(), &PatchParams::default(), &patch).await.map(drop)
+    patch_metadata(client, &member.object, json!({"annotations": annotations})).await
 }
 
 /// Labels the pods that the client Service should select.
-async fn label_voters(client: &Client, namespace: &str, world: &World) -> kube::Result<()> {
+async fn label_voters(client: &Client, world: &World) -> kube::Result<()> {
     for member in &world.members {
         let Some(pod) = &member.pod else { continue };
         let is_endpoint = match &world.etcd {
@@ -196,17 +189,15 @@ async fn label_voters(client: &Client, namespace: &str, world: &World) -> kube::
         let is_labelled = pod.labels().get(label::VOTER).is_some_and(|value| value == "true");
         if is_endpoint != is_labelled {
             let value = if is_endpoint { json!("true") } else { json!(null) };
-            patch_pod_metadata(client, namespace, pod, json!({"labels": {label::VOTER: value}})).await?;
+            patch_pod_metadata(client, pod, json!({"labels": {label::VOTER: value}})).await?;
         }
     }
     Ok(())
 }
 
 /// Changes a pod's metadata. Does nothing if the pod is gone.
-async fn patch_pod_metadata(client: &Client, namespace: &str, pod: &Pod, metadata: Value) -> kube::Result<()> {
-    let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let patch = Patch::Merge(json!({"metadata": metadata}));
-    match pods.patch_metadata(&pod.name_any(), &PatchParams::default(), &patch).await {
+async fn patch_pod_metadata(client: &Client, pod: &Pod, metadata: Value) -> kube::Result<()> {
+    match patch_metadata(client, pod, metadata).await {
         Ok(_) => Ok(()),
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
         Err(error) => Err(error),
@@ -232,7 +223,7 @@ mod tests {
         let (mut new, formed) = (sim.world(), sim.world());
         new.cluster.status = None;
         for (world, patches) in [(new, 0), (formed, 1)] {
-            sync_pvc_metadata(&client, "ns", &world, &world.members[0]).await.unwrap();
+            sync_pvc_metadata(&client, &world, &world.members[0]).await.unwrap();
             assert_eq!(requests.lock().len(), patches);
         }
     }

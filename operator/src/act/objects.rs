@@ -78,6 +78,13 @@ async fn create<K: NamespacedObject>(api: &Api<K>, object: &K) -> kube::Result<b
     }
 }
 
+/// Merges `metadata` into the object's metadata.
+pub async fn patch_metadata<K: NamespacedObject>(client: &Client, object: &K, metadata: Value) -> kube::Result<()> {
+    let api: Api<K> = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    let patch = Patch::Merge(json!({"metadata": metadata}));
+    api.patch_metadata(&object.name_any(), &PatchParams::default(), &patch).await.map(drop)
+}
+
 /// Returns whether the namespace is terminating or gone. Returns false if RBAC forbids reading namespaces.
 pub async fn is_namespace_terminating(client: &Client, namespace: &str) -> bool {
     let found = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await;

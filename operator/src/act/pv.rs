@@ -9,7 +9,7 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
-use super::objects::{ensure, is_namespace_terminating};
+use super::objects::{ensure, is_namespace_terminating, patch_metadata};
 use super::pvc_finalizer;
 use super::refusal::is_rejection;
 use crate::crd::label;
@@ -47,13 +47,13 @@ async fn retain(client: &Client, namespace: &str, member: &Member) -> kube::Resu
     let Some(spec) = get_pv(&pvs, name).await?.and_then(|pv| pv.spec) else { return Ok(false) };
     // Annotate the EtcdMember first, so that after a crash the operator still knows that it has to restore the reclaim
     // policy.
-    record_retained_pv(client, namespace, &member.name(), json!(name)).await?;
+    record_retained_pv(client, member, json!(name)).await?;
     if spec.persistent_volume_reclaim_policy.as_deref() != Some(DELETE) {
         return Ok(true);
     }
     match set_reclaim_policy(&pvs, name, "Retain", json!(DELETE)).await {
         Err(error) if is_rejection(&error) => {
-            record_retained_pv(client, namespace, &member.name(), Value::Null).await?;
+            record_retained_pv(client, member, Value::Null).await?;
             Ok(false)
         }
         result => result.map(|()| true),
@@ -67,7 +67,7 @@ pub async fn reconcile(client: &Client, namespace: &str, world: &World, member: 
         // If the PV can't be retained, don't fall back to a PVC finalizer. The namespace may be terminating. The
         // operator would then lose its RBAC permissions there and could never remove the finalizer.
         PvAction::Retain => retain(client, namespace, member).await.map(drop),
-        PvAction::Release => release(client, namespace, member).await,
+        PvAction::Release => release(client, member).await,
         PvAction::RemoveFinalizer => remove_pvc_finalizer(client, member).await,
         PvAction::RecreatePvc => recreate_pvc(client, namespace, world, member).await,
     }
@@ -78,7 +78,7 @@ async fn recreate_pvc(client: &Client, namespace: &str, world: &World, member: &
     let Some(name) = member.retained_pv() else { return Ok(()) };
     let pvs: Api<PersistentVolume> = Api::all(client.clone());
     let Some(pv) = get_pv(&pvs, name).await? else {
-        return record_retained_pv(client, namespace, &member.name(), Value::Null).await;
+        return record_retained_pv(client, member, Value::Null).await;
     };
     // `claimRef` has the uid of the deleted PVC. Without the uid, the PV binds to a new PVC of the same name.
     let unbind = json!({"spec": {"claimRef": {"uid": null, "resourceVersion": null}}});
@@ -94,7 +94,7 @@ async fn remove_pvc_finalizer(client: &Client, member: &Member) -> kube::Result<
 }
 
 /// Removes the PVC finalizer and restores the PV's original reclaim policy.
-pub async fn release(client: &Client, namespace: &str, member: &Member) -> kube::Result<()> {
+pub async fn release(client: &Client, member: &Member) -> kube::Result<()> {
     remove_pvc_finalizer(client, member).await?;
     let Some(name) = member.retained_pv() else { return Ok(()) };
     let pvs: Api<PersistentVolume> = Api::all(client.clone());
@@ -103,7 +103,7 @@ pub async fn release(client: &Client, namespace: &str, member: &Member) -> kube:
     {
         set_reclaim_policy(&pvs, name, policy, Value::Null).await?;
     }
-    record_retained_pv(client, namespace, &member.name(), Value::Null).await
+    record_retained_pv(client, member, Value::Null).await
 }
 
 /// Returns the PV, or `None` if it is missing or RBAC forbids reading it. A namespace-scoped operator therefore treats
@@ -133,10 +133,8 @@ async fn set_reclaim_policy(pvs: &Api<PersistentVolume>, name: &str, policy: &st
     pvs.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
 }
 
-async fn record_retained_pv(client: &Client, namespace: &str, member: &str, pv: Value) -> kube::Result<()> {
-    let members: Api<EtcdMember> = Api::namespaced(client.clone(), namespace);
-    let patch = json!({"metadata": {"annotations": {label::DISK: pv}}});
-    members.patch_metadata(member, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
+async fn record_retained_pv(client: &Client, member: &Member, pv: Value) -> kube::Result<()> {
+    patch_metadata(client, &member.object, json!({"annotations": {label::DISK: pv}})).await
 }
 
 #[cfg(test)]

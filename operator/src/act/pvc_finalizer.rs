@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
+use super::objects::patch_metadata;
 use super::refusal::is_rejection;
 use crate::crd::label;
 use crate::desired::volume::has_finalizer;
@@ -64,8 +64,5 @@ pub async fn remove_from_orphans(client: &Client, caches: &Caches) {
 
 /// Replaces all finalizers. The resource version guards against dropping a finalizer that was added concurrently.
 async fn set_finalizers(client: &Client, pvc: &PersistentVolumeClaim, finalizers: Vec<&str>) -> kube::Result<()> {
-    let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &pvc.namespace().unwrap_or_default());
-    let metadata = json!({"finalizers": finalizers, "resourceVersion": pvc.resource_version()});
-    let patch = Patch::Merge(json!({"metadata": metadata}));
-    pvcs.patch_metadata(&pvc.name_any(), &PatchParams::default(), &patch).await.map(drop)
+    patch_metadata(client, pvc, json!({"finalizers": finalizers, "resourceVersion": pvc.resource_version()})).await
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::Api;
 use kube::runtime::events::EventType;
 use serde_json::json;
 
@@ -137,9 +137,8 @@ async fn set_owner<K: NamespacedObject>(
     context: &Context,
 ) -> kube::Result<bool> {
     let Some(owner) = owner else { return Ok(false) };
-    let api: Api<K> = Api::namespaced(context.client.clone(), &object.namespace().unwrap_or_default());
-    let patch = json!({"metadata": {"ownerReferences": [owner], "resourceVersion": object.meta().resource_version}});
+    let metadata = json!({"ownerReferences": [owner], "resourceVersion": object.meta().resource_version});
     tracing::info!(kind = %K::kind(&()), name = object.name_any(), namespace = object.namespace(), "adopting an orphaned object");
-    act::ignore_gone(api.patch_metadata(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await)?;
+    act::ignore_gone(act::patch_metadata(&context.client, object, metadata).await)?;
     Ok(true)
 }

@@ -142,7 +142,7 @@ async fn execute_step(
         return Ok(Action::requeue(RETRY_INTERVAL));
     }
     if let Some(member) = plan::storage::pv::to_release_before(world, step) {
-        act::pv::release(&context.client, namespace, member).await?;
+        act::pv::release(&context.client, member).await?;
     }
     let view = match &world.etcd {
         EtcdState::Available(view) => Some(view),

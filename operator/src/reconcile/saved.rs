@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::ResourceExt;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::Api;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -48,10 +48,9 @@ pub(super) async fn save<K: NamespacedObject>(context: &Context, resource: &K, s
     if resource.annotations().get(label::SAVED) == Some(&value) {
         return Ok(());
     }
-    let api: Api<K> = Api::namespaced(context.client.clone(), &resource.namespace().unwrap_or_default());
     // With the uid, Kubernetes refuses the patch for another resource of the same name.
-    let patch = Patch::Merge(json!({"metadata": {"uid": uid, "annotations": {label::SAVED: value}}}));
-    match api.patch_metadata(&resource.name_any(), &PatchParams::default(), &patch).await {
+    let metadata = json!({"uid": uid, "annotations": {label::SAVED: value}});
+    match act::patch_metadata(&context.client, resource, metadata).await {
         // The operator may lack permission to patch the resource if its RBAC rules were hand-written for an earlier
         // release. Only warn, because the annotation is needed only to restore the resource from a Kubernetes backup.
         Err(error) if act::is_rejection(&error) => {
