@@ -6,7 +6,7 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use super::objects::{Error, ensure, ensure_owned, patch_metadata, sync_all};
+use super::objects::{Error, ensure, ensure_owned, ignore_not_found, patch_metadata, sync_all};
 use super::pv;
 use super::refusal::Refusals;
 use crate::crd::label::{self, FIELD_MANAGER};
@@ -197,11 +197,7 @@ async fn label_voters(client: &Client, world: &World) -> kube::Result<()> {
 
 /// Changes a pod's metadata. Does nothing if the pod is gone.
 async fn patch_pod_metadata(client: &Client, pod: &Pod, metadata: Value) -> kube::Result<()> {
-    match patch_metadata(client, pod, metadata).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-        Err(error) => Err(error),
-    }
+    ignore_not_found(patch_metadata(client, pod, metadata).await)
 }
 
 #[cfg(test)]

@@ -98,6 +98,13 @@ pub async fn delete<K: NamespacedObject>(client: &Client, namespace: &str, name:
     ignore_gone(api.delete(name, &DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() }).await)
 }
 
+pub fn ignore_not_found(result: kube::Result<()>) -> kube::Result<()> {
+    match result {
+        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
+        result => result,
+    }
+}
+
 pub fn ignore_gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
     match deleted {
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),

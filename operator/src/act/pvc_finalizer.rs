@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
-use super::objects::patch_metadata;
+use super::objects::{ignore_not_found, patch_metadata};
 use super::refusal::is_rejection;
 use crate::crd::label;
 use crate::desired::volume::has_finalizer;
@@ -29,10 +29,7 @@ pub async fn remove(client: &Client, pvc: &PersistentVolumeClaim) -> kube::Resul
         return Ok(());
     }
     let others = pvc.finalizers().iter().map(String::as_str).filter(|finalizer| *finalizer != label::HELD).collect();
-    match set_finalizers(client, pvc, others).await {
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-        result => result,
-    }
+    ignore_not_found(set_finalizers(client, pvc, others).await)
 }
 
 /// Removes the finalizer from PVCs whose EtcdMembers were deleted, usually along with their cluster or namespace.

@@ -207,10 +207,7 @@ where
     }
     let mut value = json!(status);
     null_removed_fields(&json!(before), &mut value);
-    match patch_status(client, object, &value).await {
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-        result => result,
-    }
+    act::ignore_not_found(patch_status(client, object, &value).await)
 }
 
 /// Merges `fields` into the object's status. Fails with a conflict if the object was deleted and another has its name.
