@@ -1,7 +1,6 @@
 //! Watch-based caches (reflectors), so that reconciling a cluster in steady state sends no requests to the API server.
 //! A cache can be stale, so the operator rereads objects before it changes anything.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use futures::future::ready;
@@ -14,13 +13,13 @@ use kube::api::Api;
 use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{Predicate, PredicateConfig, WatchStreamExt, predicates, watcher};
 use kube::{Client, Resource, ResourceExt};
-use serde::de::DeserializeOwned;
 
 use super::decode::Decoded;
 use super::faults::WatchFaults;
 use super::kubernetes::{ClusterObjects, group_by_member};
 use crate::crd::label;
 use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore};
+use crate::kubernetes::apply::NamespacedObject;
 
 /// Caches of the objects that the operator manages, and of EtcdBackups and EtcdRestores.
 #[derive(Clone)]
@@ -75,20 +74,8 @@ pub fn all_objects() -> watcher::Config {
 }
 
 /// A kind that can be watched.
-pub trait Watched:
-    Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug + Send + Sync + 'static
-{
-}
-impl<K> Watched for K where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + DeserializeOwned
-        + Debug
-        + Send
-        + Sync
-        + 'static
-{
-}
+pub trait Watched: NamespacedObject + Send + Sync + 'static {}
+impl<K: NamespacedObject + Send + Sync + 'static> Watched for K {}
 
 /// Factory for Kubernetes watch streams and their caches.
 pub struct Watches<'a> {

@@ -20,27 +20,26 @@ mod undo;
 mod update_gate;
 
 use std::collections::HashSet;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use auth::AuthChecks;
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, SetOnce};
 pub use update_gate::UpdateGate;
 
+use crate::act::{self, NamespacedObject};
 use crate::backoff::Backoffs;
 use crate::certificates::rotation;
 use crate::crd::label;
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdClusterStatus, EtcdRestore};
 use crate::desired::platform::Platform;
+use crate::digest;
 use crate::events::EventPublisher;
 use crate::kubernetes::is_owned_by;
 use crate::kubernetes::unwatched::Unwatched;
@@ -48,7 +47,6 @@ use crate::metrics::Metrics;
 use crate::observe::cache::Caches;
 use crate::observe::fleet::Fleet;
 use crate::observe::secrets::SecretCache;
-use crate::{act, digest};
 
 /// Retry interval while the user has to fix an unwatched object, such as a Secret.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -177,10 +175,7 @@ fn find<K: Resource<DynamicType = ()> + Clone + 'static>(
 
 /// Rereads an object from the API server, because a stale cached copy could cause an action to be repeated. Returns
 /// `None` if the object was deleted.
-async fn refetch<K>(client: &Client, object: &K) -> kube::Result<Option<K>>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
-{
+async fn refetch<K: NamespacedObject>(client: &Client, object: &K) -> kube::Result<Option<K>> {
     let api: Api<K> = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
     Ok(api.get_opt(&object.name_any()).await?.filter(|found| found.uid() == object.uid()))
 }
@@ -199,7 +194,7 @@ async fn write_cluster_status(client: &Client, cluster: &EtcdCluster, status: &E
 /// Writes a status, if it has changed.
 async fn write_status<K, S>(client: &Client, object: &K, before: Option<&S>, status: &S) -> kube::Result<()>
 where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
+    K: NamespacedObject,
     S: Serialize + PartialEq,
 {
     if before == Some(status) {
@@ -213,10 +208,7 @@ where
 /// Merges `fields` into the object's status. Fails with a conflict if the object was deleted and another has its name.
 ///
 /// The precondition is the resource version, because a custom resource ignores the uid in a patch of its status.
-async fn patch_status<K>(client: &Client, object: &K, fields: &Value) -> kube::Result<()>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
-{
+async fn patch_status<K: NamespacedObject>(client: &Client, object: &K, fields: &Value) -> kube::Result<()> {
     let api: Api<K> = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
     let (mut version, mut retries) = (object.resource_version(), 0);
     loop {
