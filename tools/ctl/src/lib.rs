@@ -11,5 +11,6 @@ pub mod command_line;
 pub mod completion;
 pub mod environment;
 pub mod utl;
+mod version;
 
 pub use quorate_tls::disable_nss_modules;

@@ -14,7 +14,6 @@ mod lock;
 mod options;
 mod policy;
 mod session;
-mod version;
 pub(crate) mod watch;
 
 use std::ffi::OsString;
@@ -65,7 +64,8 @@ enum Command {
     Endpoint(cluster::endpoint::Endpoint),
     MoveLeader(cluster::move_leader::MoveLeader),
     Watch(watch::Watch),
-    Version(version::Version),
+    /// Prints the version of etcdctl
+    Version,
     /// Grants, revokes and renews leases
     // In etcd's etcdctl, which has no `leader-priority`, these prefixes are unique.
     #[command(subcommand, aliases = ["le", "lea"])]
@@ -138,7 +138,7 @@ fn parse_and_run(args: Vec<OsString>) -> Result<(), Failure> {
     let Cli { mut globals, command } = line.parse(&root)?;
     match command {
         Command::Completion(completion) => completion.run(root),
-        Command::Version(version) => version.run(),
+        Command::Version => crate::version::print("etcdctl"),
         Command::Options(options) => options.run(),
         Command::Help(help) => help.run(&root),
         command => {
@@ -193,7 +193,7 @@ fn execute(command: Command, setup: Setup, ends_in_separator: bool) -> Result<()
             Command::Takeover(takeover) => takeover.run(setup).await,
             Command::Console(console) => console.run(setup).await,
             // These commands don't need a cluster, and have already run.
-            Command::Completion(_) | Command::Version(_) | Command::Options(_) | Command::Help(_) => Ok(()),
+            Command::Completion(_) | Command::Version | Command::Options(_) | Command::Help(_) => Ok(()),
         }
     })
 }
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn command_can_be_abbreviated_to_unique_prefix() {
-        assert!(matches!(parse("ver").command, Command::Version(_)));
+        assert!(matches!(parse("ver").command, Command::Version));
         assert!(matches!(parse("compact 1").command, Command::Compaction(_)));
         assert!(matches!(parse("lease time 1").command, Command::Lease(lease::Lease::Timetolive(_))));
         assert!(matches!(parse("t").command, Command::Txn(_)));

@@ -13,7 +13,6 @@ mod snapshot;
 mod source;
 mod status;
 pub mod takeover;
-mod version;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -62,7 +61,8 @@ enum Command {
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
     Hashkv(hash_kv::HashKv),
-    Version(version::Version),
+    /// Prints the version of etcdutl
+    Version,
     Completion(Completion),
     Migrate(migrate::Migrate),
     Repair(repair::Repair),
@@ -122,7 +122,7 @@ fn parse_and_run(
         Command::Defrag(defrag) => defrag.run(&session),
         Command::Snapshot(snapshot) => snapshot.run(&session),
         Command::Hashkv(hash_kv) => hash_kv.run(&session),
-        Command::Version(version) => version.run(),
+        Command::Version => crate::version::print("etcdutl"),
         Command::Completion(completion) => completion.run(root),
         Command::Migrate(migrate) => migrate.run(&session),
         Command::Repair(repair) => repair.run(&session, repair_store),
