@@ -26,7 +26,7 @@ pub use format::text::{OutputLines, counted, grouped, is_invisible, printable};
 pub use lease::{KeepAliveOutput, LeaseGrantOutput, LeaseList, LeaseRevokeOutput, TimeToLive};
 pub use member::{MemberChange, MemberChangeOutput};
 pub use takeover::TakeoverStatus;
-pub use watch::{WatchOutput, event_type_name};
+pub use watch::WatchOutput;
 
 use crate::failure::{ExitKind, Failure};
 

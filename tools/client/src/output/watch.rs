@@ -2,8 +2,6 @@
 
 use prost::Message;
 use quorate_proto::etcdserverpb::WatchResponse;
-use quorate_proto::mvccpb::Event;
-use quorate_proto::mvccpb::event::EventType;
 
 use super::kv::{pair_fields, pair_lines, pair_object};
 use super::{Json, Object, OutputLines, Printable, Style, header};
@@ -12,19 +10,11 @@ use super::{Json, Object, OutputLines, Printable, Style, header};
 #[derive(Clone, Debug)]
 pub struct WatchOutput(pub WatchResponse);
 
-/// Returns `PUT` or `DELETE`.
-pub fn event_type_name(event: &Event) -> &'static str {
-    match event.r#type() {
-        EventType::Put => "PUT",
-        EventType::Delete => "DELETE",
-    }
-}
-
 impl Printable for WatchOutput {
     fn simple(&self, style: Style) -> OutputLines {
         let mut out = OutputLines::new();
         for event in &self.0.events {
-            out.line(event_type_name(event));
+            out.line(event.r#type().as_str_name());
             if let Some(pair) = &event.prev_kv {
                 pair_lines(pair, style, &mut out);
             }
@@ -36,7 +26,7 @@ impl Printable for WatchOutput {
     fn fields(&self, style: Style) -> Option<OutputLines> {
         let mut out = header::fields(self.0.header.as_ref(), style.hex);
         for event in &self.0.events {
-            out.field("Type", event_type_name(event));
+            out.field("Type", event.r#type().as_str_name());
             if let Some(pair) = &event.prev_kv {
                 pair_fields("Prev", pair, style, &mut out);
             }

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 use quorate_client::key_range::KeyRange;
-use quorate_client::output::{Format, WatchOutput, event_type_name, write_line};
+use quorate_client::output::{Format, WatchOutput, write_line};
 use quorate_client::watch_stream::{WatchStream, WatchUpdate};
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
@@ -198,7 +198,7 @@ async fn exec_per_event(exec: &[OsString], response: &WatchResponse) -> Result<(
         let status = tokio::process::Command::new(executable)
             .args(args)
             .env("ETCD_WATCH_REVISION", revision(response).to_string())
-            .env("ETCD_WATCH_EVENT_TYPE", go::quote(event_type_name(event).as_bytes()))
+            .env("ETCD_WATCH_EVENT_TYPE", go::quote(event.r#type().as_str_name().as_bytes()))
             .env("ETCD_WATCH_KEY", go::quote(&pair.key))
             .env("ETCD_WATCH_VALUE", go::quote(&pair.value))
             .status()
