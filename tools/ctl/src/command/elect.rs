@@ -11,6 +11,7 @@ use super::{Session, Setup};
 
 /// Default TTL of a session in etcd's client, in seconds.
 const TTL_S: i64 = 60;
+const EXPIRED: &str = "elect: session expired";
 
 /// Observes and participates in leader election
 ///
@@ -53,30 +54,11 @@ async fn observe(setup: Setup, name: &[u8]) -> Result<(), Failure> {
 }
 
 async fn campaign(setup: Setup, name: &[u8], proposal: &OsString) -> Result<(), Failure> {
-    let (session, mut client) = setup.open().await?;
-    let mut lease = concurrency::LeaseSession::open(&mut client, TTL_S).await?;
-    let mut signals = Signals::listen()?;
-    let mut candidate = Contender::new(&client, name, lease.lease());
-    let lost = || Failure::error("elect: session expired");
-    let elected = tokio::select! {
-        elected = candidate.acquire(to_bytes(proposal)) => match elected {
-            Ok(header) => header.ok_or_else(lost),
-            Err(error) => Err(error.into()),
-        },
-        () = signals.next() => Err(Failure::error("context canceled")),
-        () = lease.expired() => Err(lost()),
-    };
-    let result = match elected {
-        Ok(_) => lead(&session, &mut candidate, &mut lease, &mut signals).await,
-        Err(failure) => Err(failure),
-    };
-    if lease.is_expired() {
-        return result;
-    }
-    let resigned = candidate.release().await;
-    lease.close().await;
-    result?;
-    Ok(resigned?)
+    let (session, client) = setup.open().await?;
+    concurrency::contend(client, name, to_bytes(proposal), TTL_S, EXPIRED, async |_, candidate, lease, signals| {
+        lead(&session, candidate, lease, signals).await
+    })
+    .await
 }
 
 /// Prints the leader's key, and leads until a signal arrives or the lease expires.
@@ -89,6 +71,6 @@ async fn lead(
     session.output.print(&candidate.read().await?)?;
     tokio::select! {
         () = signals.next() => Ok(()),
-        () = lease.expired() => Err(Failure::error("elect: session expired")),
+        () = lease.expired() => Err(Failure::error(EXPIRED)),
     }
 }

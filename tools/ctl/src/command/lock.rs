@@ -39,30 +39,15 @@ impl Lock {
         let Some((name, command)) = self.args.split_first() else {
             return Err(Failure::bad_args("lock takes a lock name argument and an optional command to execute"));
         };
-        let (session, mut client) = setup.open().await?;
-        let mut lease = concurrency::LeaseSession::open(&mut client, ttl(self.ttl)).await?;
-        let mut signals = Signals::listen()?;
-        let mut lock = Contender::new(&client, name.as_bytes(), lease.lease());
-        let locked = tokio::select! {
-            locked = lock.acquire(Bytes::new()) => match locked {
-                Ok(header) => header.ok_or_else(|| Failure::error(SESSION_EXPIRED)),
-                Err(error) => Err(error.into()),
-            },
-            () = signals.next() => Err(Failure::error("context canceled")),
-            () = lease.expired() => Err(Failure::error(SESSION_EXPIRED)),
-        };
-        let result = match (locked, command.split_first()) {
-            (Ok(header), Some((executable, args))) => run_child(executable, args, lock.key(), header).await,
-            (Ok(_), None) => hold(&session, &mut lock, &mut lease, &mut signals).await,
-            (Err(failure), _) => Err(failure),
-        };
-        if lease.is_expired() {
-            return result;
-        }
-        let unlocked = lock.release().await;
-        lease.close().await;
-        result?;
-        Ok(unlocked?)
+        let (session, client) = setup.open().await?;
+        let (name, ttl) = (name.as_bytes(), ttl(self.ttl));
+        concurrency::contend(client, name, Bytes::new(), ttl, SESSION_EXPIRED, async |header, lock, lease, signals| {
+            match command.split_first() {
+                Some((executable, args)) => run_child(executable, args, lock.key(), header).await,
+                None => hold(&session, lock, lease, signals).await,
+            }
+        })
+        .await
     }
 }
 
