@@ -57,21 +57,17 @@ fn next_field<'a>(message: &mut &'a [u8]) -> Option<(u32, WireValue<'a>)> {
     let (number, wire) = decode_key(message).ok()?;
     let part = match wire {
         WireType::Varint => WireValue::Number(decode_varint(message).ok()?),
-        WireType::SixtyFourBit => WireValue::Number(u64::from_le_bytes(take(message, 8)?.try_into().ok()?)),
-        WireType::ThirtyTwoBit => WireValue::Number(u32::from_le_bytes(take(message, 4)?.try_into().ok()?).into()),
+        WireType::SixtyFourBit => WireValue::Number(u64::from_le_bytes(message.split_off(..8)?.try_into().ok()?)),
+        WireType::ThirtyTwoBit => {
+            WireValue::Number(u32::from_le_bytes(message.split_off(..4)?.try_into().ok()?).into())
+        }
         WireType::LengthDelimited => {
             let length = decode_varint(message).ok()?;
-            WireValue::Bytes(take(message, usize::try_from(length).ok()?)?)
+            WireValue::Bytes(message.split_off(..usize::try_from(length).ok()?)?)
         }
         WireType::StartGroup | WireType::EndGroup => return None,
     };
     Some((number, part))
-}
-
-fn take<'a>(message: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, rest) = message.split_at_checked(length)?;
-    *message = rest;
-    Some(taken)
 }
 
 fn lossy_string(bytes: &[u8]) -> String {
