@@ -36,14 +36,15 @@ pub(super) fn breadcrumbs_in(page: &'static str, key: &[u8]) -> Html {
 }
 
 /// Renders the prefix search form.
-pub(super) fn prefix_search(page: &'static str, prefix: &[u8]) -> Html {
+pub(super) fn prefix_search(page: &'static str, prefix: &[u8], other_fields: Option<Html>) -> Html {
     html!(
         "<form class=\"search\" role=\"search\" action=\"{}\"><input type=\"search\" name=\"prefix\" value=\"{}\" \
          placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" \
-         spellcheck=\"false\" data-search><button \
+         spellcheck=\"false\" data-search>{}<button \
          name=\"escaped\" value=\"1\">Show</button></form>",
         page,
-        text::key(prefix)
+        text::key(prefix),
+        other_fields
     )
 }
 

@@ -26,7 +26,7 @@ pub(crate) fn keys(listing: &Listing, may_write: bool) -> Html {
         text::grouped(listing.current_revision),
         Link::to("usage").with("prefix", prefix),
         actions(prefix, listing, may_write),
-        prefix_search("keys", prefix),
+        prefix_search("keys", prefix, None),
         table(listing, may_write),
         pagination(listing, is_first),
         for_key("get --prefix --keys-only --limit=100", prefix).as_deref().map(command),
@@ -46,7 +46,7 @@ pub(crate) fn denied(prefix: &Bytes, readable: &[KeyRange]) -> Html {
     html!(
         "<div class=\"head\"><div>{}</div></div>{}{}{}",
         title,
-        prefix_search("keys", prefix),
+        prefix_search("keys", prefix, None),
         note("warn", heading, "Search for a prefix that you may read."),
         links
     )

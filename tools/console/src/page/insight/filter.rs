@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::html::{Html, html};
 use crate::link::{Fields, Link};
+use crate::page::components::prefix_search;
 use crate::text;
 
 /// Empty fields match everything.
@@ -24,16 +25,12 @@ impl Filter {
     }
 
     pub(super) fn form(&self, page: &'static str, other_fields: Html) -> Html {
-        html!(
-            "<form class=\"search\" role=\"search\" action=\"{}\"><input type=\"search\" name=\"prefix\" value=\"{}\" \
-             placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" spellcheck=\"false\" \
-             data-search><input type=\"search\" name=\"caller\" value=\"{}\" placeholder=\"user or certificate CN\" \
-             aria-label=\"User or certificate CN\" autocomplete=\"off\" spellcheck=\"false\">{}<button \
-             name=\"escaped\" value=\"1\">Show</button></form>",
-            page,
-            text::key(&self.prefix),
+        let fields = html!(
+            "<input type=\"search\" name=\"caller\" value=\"{}\" placeholder=\"user or certificate CN\" \
+             aria-label=\"User or certificate CN\" autocomplete=\"off\" spellcheck=\"false\">{}",
             text::key(self.user.as_bytes()),
             other_fields
-        )
+        );
+        prefix_search(page, &self.prefix, Some(fields))
     }
 }

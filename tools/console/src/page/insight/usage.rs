@@ -52,7 +52,7 @@ fn with_search(prefix: &[u8], content: Html) -> Html {
          versions since the last compaction.</p></div>{}</div>{}{}",
         if prefix.is_empty() { html!("<h1>Usage</h1>") } else { breadcrumbs_in("usage", prefix) },
         button(Link::to("keys").with("prefix", prefix), "Show the keys"),
-        prefix_search("usage", prefix),
+        prefix_search("usage", prefix, None),
         content
     )
 }
