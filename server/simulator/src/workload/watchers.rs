@@ -162,6 +162,11 @@ impl Watchers {
         Ok(())
     }
 
+    /// Returns the revision that each watcher needs next.
+    pub fn progress(&self) -> Vec<Option<i64>> {
+        self.watchers.iter().map(|watcher| watcher.next).collect()
+    }
+
     /// Checks that every watcher has received all of its events.
     pub fn check_caught_up(&self, history: &History) -> Result<(), String> {
         for (number, watcher) in self.watchers.iter().enumerate() {

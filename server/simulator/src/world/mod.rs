@@ -37,6 +37,8 @@ const FINAL_PHASE: Duration = Duration::from_secs(14);
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
 /// Time in which an idle member removes the rows of a compaction.
 const MAX_COMPACTION_TIME: Duration = Duration::from_secs(1);
+/// Longer than a slow client needs to create all watches of its stream.
+const MAX_WATCH_PAUSE: Duration = Duration::from_secs(2);
 /// Delay before a supervisor restarts a member that has exited by itself.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
@@ -316,9 +318,22 @@ impl World {
         }
     }
 
+    /// Runs while lagging watchers advance. With a slow client and small batches, that can take many seconds.
+    fn wait_for_watchers(&mut self) -> Result<(), String> {
+        let mut before = Vec::new();
+        while self.workload.watchers.check_caught_up(&self.checks.history).is_err()
+            && self.workload.watchers.progress() != before
+        {
+            before = self.workload.watchers.progress();
+            self.run_until(self.cluster.now + MAX_WATCH_PAUSE)?;
+        }
+        Ok(())
+    }
+
     /// Runs the final checks: members have converged, watchers have caught up, leases have expired, and nothing has
     /// leaked.
     fn check_final_state(&mut self) -> Result<(), String> {
+        self.wait_for_watchers()?;
         // Auto-compaction continues while the cluster is idle. Until its fsync, a WAL may exceed its memory limit.
         self.run_while(self.cluster.now + MAX_COMPACTION_TIME, |world| {
             snapshots::is_compacting(&world.cluster)

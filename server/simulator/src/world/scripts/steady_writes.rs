@@ -18,8 +18,6 @@ const MIN_PUTS: u64 = 30;
 const MAX_COMMIT_DELAY: Duration = Duration::from_millis(30);
 /// Election timeouts after which the replication to every follower has returned to a framed connection.
 const UPGRADE_TIMEOUTS: u32 = 11;
-/// Time in which the slowest watcher reads the events of all puts.
-const MAX_REPLAY_TIME: Duration = Duration::from_secs(12);
 
 /// Checks that followers learn of each commit in time, that their reads stay linearizable, and that no write is lost if
 /// only the leader knows of its commit.
@@ -44,8 +42,6 @@ pub fn survive_faults(world: &mut World) -> Result<(), String> {
     for watcher in world.workload.watchers.indexes() {
         world.workload.watchers.watch(&mut world.cluster, &world.checks.history, watcher);
     }
-    // The final checks name a watcher that still lags.
-    world.wait_for(MAX_REPLAY_TIME, |world| world.workload.watchers.check_caught_up(&world.checks.history).is_ok())?;
     world.finish_script()
 }
 
