@@ -96,7 +96,7 @@ impl Startup {
         let raft = Arc::new(Adapter::start(&self.options, local.transport.clone(), log, machine).await?);
         let others = other_voters(&raft, member_id).await?;
         *local.last_leader_contact.lock() = Instant::now();
-        check_quorum::start(self.status.clone(), raft.watch_role(), local.clone());
+        check_quorum::start(self.status.clone(), &raft, local.clone());
         local.transport.track_membership(local.status.clone());
         local.transport.keep_standby_connections(local.status.clone());
         stop_on_apply_failure(&raft, apply_failure.clone());

@@ -115,6 +115,16 @@ impl Adapter {
         }
     }
 
+    pub fn has_heartbeat_timer(&self) -> bool {
+        self.raft.runtime_config().is_heartbeat_enabled()
+    }
+
+    pub fn set_heartbeat_timer(&self, is_enabled: bool) {
+        if self.has_heartbeat_timer() != is_enabled {
+            self.raft.runtime_config().heartbeat(is_enabled);
+        }
+    }
+
     /// Drops the leader lease, so that this member can vote for another candidate immediately.
     pub async fn forget_leader(&self, leader: Vote) -> Result<(), Stopped> {
         // A leadership transfer to a nonexistent member has no other effect.

@@ -170,4 +170,18 @@ mod tests {
         member.propose(named).await.unwrap();
         member.shutdown().await;
     }
+
+    #[tokio::test]
+    async fn only_member_with_peers_has_heartbeat_timer() {
+        let fixture = Fixture::new();
+        let member = fixture.start(fixture.create_wal(&[OWN_ID])).await;
+        let raft = &crate::PeerHandler(&member).native().unwrap().raft;
+        member.watch_status().wait_for(|status| status.leader == OWN_ID).await.unwrap();
+        assert!(!raft.has_heartbeat_timer());
+        let peer_urls = vec![Fixture::refusing_url()];
+        member.change_members(Change::Add { id: 9, peer_urls, learner: true }).await.unwrap();
+        member.watch_status().wait_for(|status| status.members.len() == 2).await.unwrap();
+        assert!(raft.has_heartbeat_timer());
+        member.shutdown().await;
+    }
 }
