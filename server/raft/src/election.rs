@@ -69,7 +69,8 @@ impl Raft {
 
     /// A crash can lose the commit index of this member's promotion. If it has the longest log, it would then neither
     /// campaign nor grant its vote. A candidate asks only its voters, so it has applied the promotion, and every change
-    /// before that. If its log is a prefix of this one, the first pending change is among those.
+    /// before that. If its log is a prefix of this one, the first pending change is among those. That doesn't
+    /// hold once this member has applied its own removal, but it then exits, and never leads or serves again.
     fn infer_promotion(&mut self, request: &Message) {
         if !self.voters().contains(&self.settings.id)
             && self.log.contains(request.position())

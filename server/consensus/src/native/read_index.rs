@@ -87,6 +87,8 @@ impl ReadIndex {
     /// `requester` counts towards the quorum. The index then covers the writes acknowledged before its reads arrived.
     pub async fn confirm_leadership(&self, requester: Option<Requester>) -> Result<Position, Error> {
         let applied = self.local.applied.borrow().index;
+        // The position is the later of the commit index and this leader's first entry, which follows all that earlier
+        // leaders have committed. Only the quorum below proves that there is no later leader.
         let (position, state) = tokio::join!(self.raft.unconfirmed_read_index(), self.raft.vote_and_membership());
         let (position, (vote, membership)) = (position?, state?);
         if Some(vote) != types::vote(position.term, self.local.identity.member_id, true) {
