@@ -1,6 +1,8 @@
 //! Runs the checks that a commit must pass, and repairs what can be repaired automatically.
 
 use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
 
 use crate::paths::Paths;
 use crate::prerequisite::cargo_tool;
@@ -14,9 +16,7 @@ pub fn verify(paths: &Paths) -> Result<(), Failure> {
     version::check(paths)?;
     check_features(paths)?;
     clippy(paths, &["--", "--deny", "warnings"])?;
-    let mut rustdoc = cargo(paths, &["doc", "--workspace", "--no-deps"]);
-    rustdoc.env("RUSTDOCFLAGS", "--deny warnings");
-    run::run(rustdoc)?;
+    run::run(documentation(paths))?;
     let deny = cargo_tool::deny(paths)?;
     run::run(run::command(paths, deny, &["check", "--hide-inclusion-graph", "bans", "licenses", "sources"]))
 }
@@ -46,6 +46,19 @@ fn clippy(paths: &Paths, flags: &[&str]) -> Result<(), Failure> {
         run::run(cargo(paths, &[&["clippy", "--workspace", targets], flags].concat()))?;
     }
     Ok(())
+}
+
+/// Returns the command that runs rustdoc. rustdoc needs the metadata of each crate, which clippy has already produced.
+/// Cargo reuses it only if the environment is the one that cargo-clippy sets. Otherwise it checks every crate again,
+/// which triples the time.
+fn documentation(paths: &Paths) -> Command {
+    let mut command = cargo(paths, &["doc", "--workspace", "--no-deps"]);
+    command.env("RUSTDOCFLAGS", "--deny warnings");
+    if let Some(cargo) = std::env::var_os("CARGO") {
+        command.env("RUSTC_WORKSPACE_WRAPPER", Path::new(&cargo).with_file_name("clippy-driver"));
+        command.env("CLIPPY_ARGS", "--deny__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
+    }
+    command
 }
 
 /// Applies clippy's suggestions, writes the generated CRDs, the operator's reference page, the schema of a chart and
