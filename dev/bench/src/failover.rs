@@ -13,9 +13,9 @@ use etcd_client::Client;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_e2e::Error;
-use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 
+use crate::driver::servers;
 use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
 
@@ -30,6 +30,9 @@ pub struct Arguments {
     /// Number of leaders to kill, and of leaders to stop, for each cluster and timing.
     #[arg(long, default_value_t = 50, value_parser = crate::amount::count::<usize>)]
     kills: usize,
+    /// Directory with the `etcd` of another Quorate build, to compare with.
+    #[arg(long, value_name = "DIR")]
+    baseline: Option<PathBuf>,
     /// Also writes the table to this file.
     #[arg(long)]
     output: Option<PathBuf>,
@@ -51,25 +54,27 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     );
     for (timing, flags) in timings {
         let mut clusters = Vec::new();
-        for flavour in [Flavour::Upstream, Flavour::Quorate] {
+        for (name, flavour, binary) in servers::list(arguments.baseline.as_deref())? {
             let builder = flags.iter().fold(Cluster::builder(flavour, 3), |builder, flag| builder.flag(*flag));
-            clusters.push((flavour, builder.start().await?));
+            let mut cluster = builder.prepare()?;
+            (0..3).for_each(|at| cluster.member(at).set_binary(&binary));
+            cluster.launch_all().await?;
+            clusters.push((if name == servers::BASELINE { name.to_owned() } else { flavour.to_string() }, cluster));
         }
         for (shutdown, what) in [(Shutdown::Killed, "kill -9"), (Shutdown::Stopped, "SIGTERM")] {
-            let mut samples = [Vec::new(), Vec::new()];
+            let mut samples = vec![Vec::new(); clusters.len()];
             for round in 0..arguments.kills {
-                let mut order = [0, 1];
-                order.rotate_left(round % 2);
-                for at in order {
+                for turn in 0..clusters.len() {
+                    let at = (round + turn) % clusters.len();
                     let millis = stop_leader(&mut clusters[at].1, shutdown).await?.as_secs_f64() * 1000.0;
                     samples[at].push(millis);
                 }
             }
-            for ((flavour, _), millis) in clusters.iter().zip(samples) {
+            for ((name, _), millis) in clusters.iter().zip(samples) {
                 let (p99, max) = (percentile(&millis, 99), percentile(&millis, 100));
                 let p50 = median(millis);
-                let _ = writeln!(table, "| {what} | {timing} | {flavour} | {p50:.0} | {p99:.0} | {max:.0} |");
-                eprintln!("{what}, {timing}: {flavour}: p50 {p50:.0} ms, p99 {p99:.0} ms");
+                let _ = writeln!(table, "| {what} | {timing} | {name} | {p50:.0} | {p99:.0} | {max:.0} |");
+                eprintln!("{what}, {timing}: {name}: p50 {p50:.0} ms, p99 {p99:.0} ms");
             }
         }
     }

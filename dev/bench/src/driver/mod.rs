@@ -6,5 +6,6 @@ pub(crate) mod figures;
 pub(crate) mod fill;
 pub(crate) mod open_loop;
 pub(crate) mod pair;
+pub(crate) mod servers;
 mod ticker;
 pub(crate) mod workload;

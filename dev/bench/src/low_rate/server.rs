@@ -11,10 +11,8 @@ use rustix::process::Pid;
 use tempfile::TempDir;
 
 use super::floor::Floor;
+use crate::driver::servers;
 
-pub const ETCD: &str = "etcd";
-pub const QUORATE: &str = "Quorate";
-pub const BASELINE: &str = "baseline";
 pub const FLOOR: &str = "floor";
 pub const MEMBERS: usize = 3;
 
@@ -36,14 +34,9 @@ impl Server {
         transport: Transport,
         baseline: Option<&Path>,
     ) -> Result<Vec<(&'static str, Server)>, Error> {
-        let baseline = baseline.map(|dir| dir.join("etcd").canonicalize()).transpose();
-        let baseline = baseline.map_err(Error::io("--baseline must be a directory that contains `etcd`"))?;
-        let mut servers = vec![
-            (ETCD, Server::start(Flavour::Upstream, &Flavour::Upstream.etcd()?, transport).await?),
-            (QUORATE, Server::start(Flavour::Quorate, &Flavour::Quorate.etcd()?, transport).await?),
-        ];
-        if let Some(binary) = baseline {
-            servers.push((BASELINE, Server::start(Flavour::Quorate, &binary, transport).await?));
+        let mut servers = Vec::new();
+        for (name, flavour, binary) in servers::list(baseline)? {
+            servers.push((name, Server::start(flavour, &binary, transport).await?));
         }
         if transport == Transport::Plain {
             servers.push((FLOOR, Server::Floor(Floor::start().await?)));

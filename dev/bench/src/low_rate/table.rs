@@ -2,7 +2,8 @@
 
 use super::load::Load;
 use super::rounds::{Sample, Series};
-use super::server::{BASELINE, ETCD, FLOOR, QUORATE};
+use super::server::FLOOR;
+use crate::driver::servers::{BASELINE, ETCD, QUORATE};
 use crate::report::statistics::median;
 
 type Figure = fn(&Sample) -> f64;
