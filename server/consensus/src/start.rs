@@ -96,7 +96,8 @@ impl Startup {
         let raft = Arc::new(Adapter::start(&self.options, local.transport.clone(), log, machine).await?);
         let others = other_voters(&raft, member_id).await?;
         *local.last_leader_contact.lock() = Instant::now();
-        check_quorum::start(self.status.clone(), &raft, local.clone());
+        check_quorum::start(self.status.clone(), raft.watch_role(), local.clone());
+        pause_heartbeats_without_peers(&raft, member_id, local.status.clone());
         local.transport.track_membership(local.status.clone());
         local.transport.keep_standby_connections(local.status.clone());
         stop_on_apply_failure(&raft, apply_failure.clone());
@@ -154,6 +155,19 @@ async fn replay(
     let commit = wal.commit_index();
     machine.replay(log, commit).await?;
     Ok(machine)
+}
+
+/// Spawns a task that stops openraft's heartbeat timer while there are no peers. It would double the idle CPU time.
+fn pause_heartbeats_without_peers(raft: &Arc<Adapter>, own_id: u64, mut status: watch::Receiver<Status>) {
+    let raft = Arc::downgrade(raft);
+    status.mark_changed();
+    tokio::spawn(async move {
+        while status.changed().await.is_ok()
+            && let Some(raft) = raft.upgrade()
+        {
+            raft.set_heartbeat_timer(!matches!(&status.borrow().members[..], [only] if only.id == own_id));
+        }
+    });
 }
 
 /// Spawns a task that stops openraft after a [`StateMachine::failure`], so that this member doesn't go on leading.

@@ -21,4 +21,4 @@ pub use full_disk::{wait_for_space, watch_disks};
 pub use lease::Lessor;
 pub use memory::{evict_old_events, flush_when_idle};
 pub use publish::publish_attributes;
-pub use version::{monitor_cluster_version, monitor_downgrade, supports_downgrade};
+pub use version::{monitor_cluster_version, monitor_downgrade};

@@ -28,12 +28,7 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
         let mut wait = if may_change { CHECK_INTERVAL } else { wakeups::next(SETTLED_INTERVAL) };
         if raft.is_leader() && may_change {
             let releases = server_versions::fetch_all(&raft, &dial).await;
-            let next = if raft.capabilities().etcd_version.is_some() {
-                state.next_with_etcd(&releases)
-            } else {
-                state.next(&releases)
-            };
-            match next {
+            match state.next(&releases, raft.capabilities().early_cluster_version) {
                 Some(version) => match propose(&raft, version).await {
                     Ok(()) => tracing::info!(
                         cluster_version = version.to_string(),
@@ -76,11 +71,6 @@ pub async fn monitor_downgrade(raft: consensus::Handle, store: Store, dial: Dial
     }
 }
 
-/// Returns whether this member could stay in the cluster after a downgrade to `target`.
-pub fn supports_downgrade(raft: &consensus::Handle, target: Release) -> bool {
-    raft.capabilities().etcd_version.is_none() || target.is_supported()
-}
-
 async fn propose(raft: &consensus::Handle, version: Release) -> Result<(), consensus::Error> {
     let request = membershippb::ClusterVersionSetRequest { ver: version.version() };
     let request = pb::InternalRaftRequest { cluster_version_set: Some(request), ..Default::default() };
@@ -114,29 +104,21 @@ impl VersionState {
 
     /// Returns the next cluster version. Returns `None` if it stays the same, or if a member's server version is
     /// unknown.
-    fn next(self, releases: &[Option<Release>]) -> Option<Release> {
+    fn next(self, releases: &[Option<Release>], may_set_early: bool) -> Option<Release> {
         let Some(cluster) = self.cluster else {
-            // A new cluster doesn't wait for members that haven't started. They have to support the version that the
-            // others choose.
-            return releases.iter().flatten().min().copied();
+            // Members that start later have to support this version. 3.0 is etcd's placeholder.
+            let unknown = (!may_set_early).then_some(Release::V3_0);
+            return releases.iter().filter_map(|release| release.or(unknown)).min();
         };
         let lowest = releases.iter().copied().min().flatten()?;
         match self.downgrade {
             Some(target) => {
                 let is_one_below = |version: Release| version.previous() == Some(target);
-                (is_one_below(cluster) && is_one_below(lowest)).then_some(target)
+                // etcd 3.5 exits on a downgrade to 3.4.
+                (is_one_below(cluster) && is_one_below(lowest) && target.is_supported()).then_some(target)
             }
-            None => (cluster < lowest).then_some(lowest),
+            None => (cluster < lowest && lowest.is_supported()).then_some(lowest),
         }
-    }
-
-    /// Like [`Self::next`], in a mixed cluster. etcd exits on a cluster version above its own, so a new cluster has
-    /// etcd's placeholder 3.0 until all server versions are known. etcd 3.5 also exits on a downgrade to 3.4.
-    fn next_with_etcd(self, releases: &[Option<Release>]) -> Option<Release> {
-        if self.cluster.is_none() && releases.contains(&None) {
-            return Some(Release::V3_0);
-        }
-        self.next(releases).filter(|next| next.is_supported())
     }
 }
 
@@ -153,7 +135,7 @@ mod tests {
     fn check(cluster: &str, downgrade: &str, releases: &[&str], expected: &str) {
         let state = VersionState { cluster: version(cluster), downgrade: version(downgrade) };
         let releases: Vec<_> = releases.iter().map(|text| version(text)).collect();
-        assert_eq!(state.next(&releases), version(expected));
+        assert_eq!(state.next(&releases, true), version(expected));
         let own = releases.first().copied().flatten().unwrap();
         assert!(expected.is_empty() || state.may_change(own), "the leader would skip this version change");
     }
@@ -167,7 +149,7 @@ mod tests {
             ("3.5", "3.4", ["3.5", "3.5"], ""),
         ] {
             let state = VersionState { cluster: version(cluster), downgrade: version(downgrade) };
-            assert_eq!(state.next_with_etcd(&releases.map(version)), version(expected), "{state:?}");
+            assert_eq!(state.next(&releases.map(version), false), version(expected), "{state:?}");
         }
     }
 

@@ -8,9 +8,10 @@ use quorate_consensus::{
 };
 use quorate_format::position::Position;
 use quorate_member::takeover::TakeoverState;
+use quorate_proto::served::etcdserverpb::InternalRaftRequest;
 use quorate_proto::takeover::{self, Comparison, Server, Stage, StatusResponse};
 use quorate_store::Store;
-use quorate_store::apply::Response;
+use quorate_store::apply::{Response, Rules};
 use quorate_wal::{EntryKind, Wal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -19,6 +20,7 @@ use crate::apply::encode_change;
 use crate::compare::{self, Digests};
 use crate::driver::{Command, Proposal, Reply, Report};
 use crate::rafthttp::Transport;
+use crate::validate;
 
 pub struct MixedEngine {
     pub commands: mpsc::Sender<Command>,
@@ -63,8 +65,12 @@ impl MixedEngine {
 #[tonic::async_trait]
 impl Engine for MixedEngine {
     fn capabilities(&self) -> Capabilities {
+        let version = self.state.borrow().etcd_version;
         Capabilities {
-            etcd_version: Some(self.state.borrow().etcd_version),
+            etcd_version: Some(version),
+            early_cluster_version: false,
+            checks_at_apply: false,
+            txn_range_checks: Rules::Etcd { minor: version.minor, patch: version.patch }.checks_txn_ranges(),
             // etcd's tokens have the index before that of their entry.
             token_index_lag: 1,
             // By default, an etcd leader wouldn't clear a checkpoint when it renews the lease.
@@ -73,6 +79,14 @@ impl Engine for MixedEngine {
             member_replacement: false,
             corruption_checks: false,
         }
+    }
+
+    fn validate(&self, request: &InternalRaftRequest) -> Result<(), tonic::Status> {
+        validate::request(request)
+    }
+
+    fn accepts_peer_url(&self, url: &str) -> bool {
+        validate::is_safe_url(url)
     }
 
     async fn propose(&self, _leader: u64, _term: u64, id: u64, data: Bytes) -> Result<Response, Error> {

@@ -4,7 +4,7 @@
 //! - [`driver`]: the task that connects [`quorate_raft`] to the WAL, the store and the network, and finally starts openraft.
 //! - [`engine`]: the interface through which the rest of the server uses that task.
 //! - [`rafthttp`], [`message`]: etcd's peer protocol.
-//! - [`apply`]: gives each entry the effect that it has in etcd.
+//! - [`apply`]: gives each entry the effect that it has in etcd. [`validate`] rejects those that crash etcd.
 //! - [`compare`]: compares this member's data with its peers'.
 
 mod apply;
@@ -12,6 +12,7 @@ mod compare;
 mod driver;
 mod engine;
 mod rafthttp;
+mod validate;
 
 use axum::Router;
 use futures::future::LocalBoxFuture;

@@ -13,10 +13,10 @@ use quorate_store::auth::{AuthError, AuthStore, Caller};
 use quorate_store::{self as store, Store, apply};
 use tonic::Status;
 
-use super::auth::{Authenticator, Credentials, proposal};
+use super::auth::{Authenticator, Credentials};
 use super::hook::Hook;
+use super::kv::guard;
 use super::kv::long_reads::LongReadLimiter;
-use super::kv::mixed;
 use super::kv::quota::{self, NoSpace};
 use crate::listener::Remote;
 use crate::status;
@@ -179,9 +179,7 @@ impl Member {
         request: Box<pb::InternalRaftRequest>,
     ) -> Result<apply::Response, Status> {
         const MAX_ATTEMPTS: usize = 3;
-        if self.0.raft.capabilities().etcd_version.is_some() {
-            mixed::validate(&request)?;
-        }
+        self.0.raft.engine().validate(&request)?;
         let mut attempt = 1;
         loop {
             let caller = self.identify(credentials).await?;
@@ -204,13 +202,9 @@ impl Member {
     }
 
     async fn submit(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, consensus::Error> {
-        match self.0.raft.capabilities().etcd_version {
-            Some(version) => Box::pin(mixed::propose(self, version, request)).await,
-            None if request.header.is_some() && self.0.store.auth().needs_check_before_proposal() => {
-                Box::pin(async { self.0.raft.propose(proposal::authorize(self, request).await?).await }).await
-            }
-            None => self.0.raft.propose(request).await,
-        }
+        let needs_check = !self.0.raft.capabilities().checks_at_apply
+            || request.header.is_some() && self.0.store.auth().needs_check_before_proposal();
+        if needs_check { Box::pin(guard::propose(self, request)).await } else { self.0.raft.propose(request).await }
     }
 
     /// Rejects a request that adds `cost_bytes` if a majority of members have a full disk, or if the database would

@@ -94,9 +94,10 @@ async fn handle(method: Method, State(member): State<Member>, headers: HeaderMap
     let Ok(HashRequest { revision }) = serde_json::from_slice(&body) else {
         return admin::plain_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    let hashed = match member.raft().capabilities().etcd_version {
-        Some(_) => hash_for_etcd(&member, revision).await,
-        None => compute_hash(member.store(), revision).await,
+    let hashed = if member.raft().capabilities().corruption_checks {
+        compute_hash(member.store(), revision).await
+    } else {
+        hash_for_etcd(&member, revision).await
     };
     let response = match hashed {
         Ok(Ok(HashKv { hash, compact_revision, hash_revision, revision })) => {

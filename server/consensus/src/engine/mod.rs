@@ -15,6 +15,7 @@ use bytes::Bytes;
 use handle::Handle;
 use quorate_format::position::Position;
 use quorate_member::takeover::EtcdVersion;
+use quorate_proto::served::etcdserverpb::InternalRaftRequest;
 use quorate_proto::takeover::StatusResponse;
 use quorate_store::apply;
 use tokio::sync::SetOnce;
@@ -29,6 +30,16 @@ use crate::transport::rpc::LeaseOp;
 #[tonic::async_trait]
 pub trait Engine: Any + Send + Sync {
     fn capabilities(&self) -> Capabilities;
+
+    /// Rejects a request that some member couldn't apply.
+    fn validate(&self, _request: &InternalRaftRequest) -> Result<(), tonic::Status> {
+        Ok(())
+    }
+
+    /// Returns whether every member can parse this URL.
+    fn accepts_peer_url(&self, _url: &str) -> bool {
+        true
+    }
 
     /// Passes the encoded request `id` to the `leader` of `term`. Returns the result of applying it on this member.
     async fn propose(&self, leader: u64, term: u64, id: u64, data: Bytes) -> Result<apply::Response, Error>;
@@ -85,22 +96,30 @@ pub trait Engine: Any + Send + Sync {
 /// What the cluster supports. Finalizing a takeover changes this once, to [`Capabilities::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capabilities {
-    /// The etcd release that has to understand this member's entries, hashes and snapshots. The member reports it as
-    /// its version.
+    /// The version that this member reports and writes into snapshots, if not its own.
     pub etcd_version: Option<EtcdVersion>,
+    /// A new cluster may set its version before all members have reported theirs. etcd exits on one above its own.
+    pub early_cluster_version: bool,
+    /// Applying an entry checks alarms and permissions by Quorate's rules, which are stricter than etcd's.
+    pub checks_at_apply: bool,
+    /// A range at a compacted or future revision fails its transaction, even if it isn't nested.
+    pub txn_range_checks: bool,
     /// The distance from the index in a simple auth token to the entry that creates the token.
     pub token_index_lag: u64,
     pub lease_checkpoints: bool,
     pub policy: bool,
     /// The replacement of a member that has lost data, in one change.
     pub member_replacement: bool,
-    /// Hash requests for the corruption checks.
+    /// Quorate's corruption checks. Without them, this member responds to etcd's.
     pub corruption_checks: bool,
 }
 
 impl Capabilities {
     pub const ALL: Self = Self {
         etcd_version: None,
+        early_cluster_version: true,
+        checks_at_apply: true,
+        txn_range_checks: true,
         token_index_lag: 0,
         lease_checkpoints: true,
         policy: true,

@@ -177,11 +177,17 @@ mod tests {
         let member = fixture.start(fixture.create_wal(&[OWN_ID])).await;
         let raft = &crate::PeerHandler(&member).native().unwrap().raft;
         member.watch_status().wait_for(|status| status.leader == OWN_ID).await.unwrap();
-        assert!(!raft.has_heartbeat_timer());
+        let timer_becomes = |expected| {
+            tokio::time::timeout(crate::testing::TEST_TIMEOUT, async move {
+                while raft.has_heartbeat_timer() != expected {
+                    tokio::task::yield_now().await;
+                }
+            })
+        };
+        timer_becomes(false).await.unwrap();
         let peer_urls = vec![Fixture::refusing_url()];
         member.change_members(Change::Add { id: 9, peer_urls, learner: true }).await.unwrap();
-        member.watch_status().wait_for(|status| status.members.len() == 2).await.unwrap();
-        assert!(raft.has_heartbeat_timer());
+        timer_becomes(true).await.unwrap();
         member.shutdown().await;
     }
 }

@@ -167,9 +167,10 @@ fn spawn(
 
     let ((event_sender, events), (command_sender, commands)) =
         (mpsc::channel(QUEUE_CAPACITY), mpsc::channel(QUEUE_CAPACITY));
+    let timing = Timing::new(heartbeat, election);
     let network = rafthttp::Options {
         identity,
-        timing: Timing::new(heartbeat, election),
+        timing,
         dial: dial.clone(),
         observer: options.observer.clone(),
         store: store.clone(),
@@ -189,7 +190,7 @@ fn spawn(
         transport: transport.clone(),
         store: store.clone(),
         wal: storage.wal.clone(),
-        timing: Timing::new(heartbeat, election),
+        timing,
     };
     let mut startup = Startup::new(options, storage.wal.clone(), store.clone());
     let handle = startup.serve_with(Arc::new(engine));

@@ -1,6 +1,5 @@
 //! Membership operations shared by the gRPC Cluster service and `/v2/members`.
 
-use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use quorate_config::Url;
@@ -122,30 +121,6 @@ fn parse(member: &Member, raw_urls: &[String]) -> Result<Vec<Url>, Error> {
     if let Ok(urls) = &mut urls {
         urls.sort();
     }
-    let is_usable = |url: &Url| member.raft().capabilities().etcd_version.is_none() || is_safe_for_etcd(url);
+    let is_usable = |url: &Url| member.raft().engine().accepts_peer_url(url.as_str());
     urls.ok().filter(|urls| !urls.is_empty() && urls.iter().all(is_usable)).ok_or(Error::BadUrls)
-}
-
-/// Accepts only IPs, plain names and plain paths. Every etcd member panics on a committed URL that Go can't parse.
-fn is_safe_for_etcd(url: &Url) -> bool {
-    let address = url.as_str().split_once(':').map_or("", |(_, rest)| rest.trim_start_matches('/'));
-    let (name, port) = address.split_once(':').unwrap_or((address, "0"));
-    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
-    let is_ip = address.parse::<SocketAddr>().is_ok() && !address.contains('%');
-    is_ip || is_plain && port.chars().all(|c| c.is_ascii_digit())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn url_that_go_cannot_parse_is_unsafe_for_etcd() {
-        for url in ["http://10.0.0.1:1", "https://[::1]:1", "http://a-0.b_c:1", "unix://a:1", "unix:///run/a.sock"] {
-            assert!(is_safe_for_etcd(&Url::parse(url).unwrap()), "{url}");
-        }
-        for url in ["http://${host}:1", "http://a%zz:1", "http://[a]:1", "http://[fe80::1%2]:1", "unix://a:b"] {
-            assert!(!is_safe_for_etcd(&Url::parse(url).unwrap()), "{url}");
-        }
-    }
 }

@@ -1,9 +1,9 @@
 //! The KV service.
 
 pub mod check;
+pub(crate) mod guard;
 pub(crate) mod large;
 pub(crate) mod long_reads;
-pub(crate) mod mixed;
 pub(crate) mod quota;
 pub(crate) mod range_stream;
 pub(crate) mod read_timer;

@@ -54,7 +54,7 @@ fn cluster_version(member: &Member) -> Result<Release, Status> {
 
 async fn validate(member: &Member, target: Release) -> Result<(), Status> {
     member.raft().read_barrier().await.map_err(status::raft)?;
-    if cluster_version(member)?.previous() != Some(target) || !quorate_jobs::supports_downgrade(member.raft(), target) {
+    if cluster_version(member)?.previous() != Some(target) || !target.is_supported() {
         return Err(status::downgrade(DowngradeRefusal::Target));
     }
     if member.store().downgrade().is_some() {

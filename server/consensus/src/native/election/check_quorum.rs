@@ -4,7 +4,6 @@
 //! This is safe, because nothing is acknowledged meanwhile. But clients, probes and alerts must see "no leader", as
 //! with etcd.
 
-use crate::adapter::Adapter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +15,7 @@ use crate::local::Local;
 use crate::status::{self, Status};
 
 /// Starts a task that updates the status from openraft's metrics, until Raft shuts down.
-pub fn start(sender: watch::Sender<Status>, raft: &Arc<Adapter>, local: Arc<Local>) {
-    let (mut role, raft) = (raft.watch_role(), Arc::downgrade(raft));
+pub fn start(sender: watch::Sender<Status>, mut role: RoleWatch, local: Arc<Local>) {
     status::update(&sender, role.status(), local.identity, &local.leader_changes);
     tokio::spawn(async move {
         let mut idle = Duration::ZERO;
@@ -30,10 +28,6 @@ pub fn start(sender: watch::Sender<Status>, raft: &Arc<Adapter>, local: Arc<Loca
                 Err(_) => false,
             };
             let mut now = role.status();
-            if let Some(raft) = raft.upgrade() {
-                // openraft's timer would also wake a member without peers, and double its idle CPU time.
-                raft.set_heartbeat_timer(!matches!(&now.members[..], [only] if only.id == local.identity.member_id));
-            }
             let alive_for = alive_for(now.leader, &role, &local);
             if alive_for.is_none() {
                 now.leader = 0;

@@ -1,0 +1,61 @@
+//! Keeps entries that would crash etcd members out of the Raft log.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use quorate_proto::served::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request as Op};
+use tonic::Status;
+
+/// Rejects requests that crash etcd when it applies them.
+pub fn request(request: &pb::InternalRaftRequest) -> Result<(), Status> {
+    if let Some(alarm) = &request.alarm
+        && (AlarmAction::try_from(alarm.action).is_err() || pb::AlarmType::try_from(alarm.alarm).is_err())
+    {
+        return Err(Status::invalid_argument("etcdserver: unknown alarm action or type"));
+    }
+    request.txn.as_ref().map_or(Ok(()), |txn| check_kept_keys(txn, None).map(drop))
+}
+
+/// Rejects a put that keeps the value or lease of a key after its deletion. Only deletes without an upper bound get
+/// past the check for duplicate keys. Takes and returns the lowest key that they may have deleted.
+fn check_kept_keys<'a>(txn: &'a pb::TxnRequest, deleted: Option<&'a Bytes>) -> Result<Option<&'a Bytes>, Status> {
+    let branch = |ops: &'a [pb::RequestOp]| {
+        ops.iter().try_fold(deleted, |deleted, op| match &op.request {
+            Some(Op::RequestDeleteRange(delete)) if delete.range_end[..] == [0] => {
+                Ok(deleted.into_iter().chain([&delete.key]).min())
+            }
+            Some(Op::RequestPut(put))
+                if (put.ignore_value || put.ignore_lease) && deleted.is_some_and(|from| *from <= put.key) =>
+            {
+                Err(Status::invalid_argument("etcdserver: duplicate key given in txn request"))
+            }
+            Some(Op::RequestTxn(nested)) => check_kept_keys(nested, deleted),
+            _ => Ok(deleted),
+        })
+    };
+    Ok(branch(&txn.success)?.into_iter().chain(branch(&txn.failure)?).min())
+}
+
+/// Accepts only IPs, plain names and plain paths. Every etcd member panics on a committed URL that Go can't parse.
+pub fn is_safe_url(url: &str) -> bool {
+    let address = url.split_once(':').map_or("", |(_, rest)| rest.trim_start_matches('/'));
+    let (name, port) = address.split_once(':').unwrap_or((address, "0"));
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
+    let is_ip = address.parse::<SocketAddr>().is_ok() && !address.contains('%');
+    is_ip || is_plain && port.chars().all(|c| c.is_ascii_digit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn url_that_go_cannot_parse_is_unsafe_for_etcd() {
+        for url in ["http://10.0.0.1:1", "https://[::1]:1", "http://a-0.b_c:1", "unix://a:1", "unix:///run/a.sock"] {
+            assert!(is_safe_url(url), "{url}");
+        }
+        for url in ["http://${host}:1", "http://a%zz:1", "http://[a]:1", "http://[fe80::1%2]:1", "unix://a:b"] {
+            assert!(!is_safe_url(url), "{url}");
+        }
+    }
+}
