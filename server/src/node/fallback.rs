@@ -9,9 +9,9 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures::future::LocalBoxFuture;
-use quorate_api::listener;
 use quorate_backoff::Backoff;
 use quorate_config::{Config, Discovery, Url};
+use quorate_machine::disk;
 use quorate_proxy::grpc;
 use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::security::{self, Security};
-use super::{Error, ExitReason};
+use super::{Error, ExitReason, sockets};
 use crate::bootstrap::{self, PeerHttpClient, discovery_url};
 
 /// Interval between refreshes of the members' client URLs.
@@ -30,7 +30,6 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a member to accept a stream.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Content of the file `cluster`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,13 +84,15 @@ fn read(file: &Path) -> io::Result<Option<Cluster>> {
 /// Records that this process is a proxy, and deletes its member directory, which has no WAL yet.
 fn record(config: &Config, file: &Path, peer_urls: &[String]) -> io::Result<()> {
     let text = serde_json::to_vec(&Cluster { peer_urls: peer_urls.to_vec() }).map_err(io::Error::other)?;
-    if let Some(parent) = file.parent() {
-        fs::create_dir_all(parent)?;
-    }
+    let dir = disk::parent(file);
+    fs::create_dir_all(dir)?;
     let new = file.with_extension("new");
     fs::write(&new, text)?;
     fs::File::open(&new)?.sync_all()?;
     fs::rename(&new, file)?;
+    fs::File::open(dir)?.sync_all()?;
+    // `dir` may be new too.
+    fs::File::open(&config.data_dir)?.sync_all()?;
     fs::remove_dir_all(config.member_path())
 }
 
@@ -123,13 +124,7 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
         listen: config.listen_client_urls.clone(),
         metrics: config.listen_metrics_urls.clone(),
         server_tls: security.clients,
-        listener: listener::Options {
-            max_concurrent_streams: config.max_concurrent_streams,
-            keepalive_interval: config.grpc_keepalive_interval,
-            keepalive_timeout: super::keepalive_timeout(config),
-            reuse_port: config.socket_reuse_port,
-            drain_timeout: DRAIN_TIMEOUT,
-        },
+        listener: sockets::client_options(config),
         upstream: grpc::Upstream::new(&endpoints, false, dial, settings).map_err(grpc::Error::from)?,
         namespace: grpc::Namespace::default(),
         advertised: None,

@@ -29,13 +29,7 @@ pub struct Sockets {
 
 impl Sockets {
     pub async fn bind(config: &Config, security: &Security) -> Result<Self, listener::Error> {
-        let client = listener::Options {
-            max_concurrent_streams: config.max_concurrent_streams,
-            keepalive_interval: config.grpc_keepalive_interval,
-            keepalive_timeout: keepalive_timeout(config),
-            reuse_port: config.socket_reuse_port,
-            drain_timeout: Duration::from_secs(5),
-        };
+        let client = client_options(config);
         let peer = listener::Options {
             max_concurrent_streams: 10_000,
             keepalive_interval: Some(config.raft_read_timeout),
@@ -89,6 +83,16 @@ impl Sockets {
     /// Serves `process_id` on the peer listeners until `work` completes.
     pub async fn serve_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
         waiting::serve_during(work, self.peers.iter(), waiting::peer_handler(process_id, axum::Router::new())).await
+    }
+}
+
+pub(super) fn client_options(config: &Config) -> listener::Options {
+    listener::Options {
+        max_concurrent_streams: config.max_concurrent_streams,
+        keepalive_interval: config.grpc_keepalive_interval,
+        keepalive_timeout: keepalive_timeout(config),
+        reuse_port: config.socket_reuse_port,
+        drain_timeout: Duration::from_secs(5),
     }
 }
 

@@ -8,7 +8,7 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_machine::disk::{Disk, File, RealDisk};
+use quorate_machine::disk::{self, Disk, File, RealDisk};
 
 use crate::Error;
 
@@ -58,7 +58,7 @@ impl Files<'_> {
     }
 
     pub fn sync_parent(self, path: &Path) -> Result<(), Error> {
-        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let parent = disk::parent(path);
         self.0.sync_dir(parent).map_err(Error::file(parent))
     }
 }

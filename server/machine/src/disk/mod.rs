@@ -118,3 +118,8 @@ pub trait File: Send + Sync + 'static {
 pub fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::IO.raw_os_error())
 }
+
+/// Returns the directory that contains `path`. For a bare file name, that is `.`.
+pub fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}

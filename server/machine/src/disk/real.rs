@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::Errno;
 
-use super::{Disk, File};
+use super::{Disk, File, parent};
 use crate::full_disk;
 
 /// The real file system. As in etcd, files are accessible only to their owner.
@@ -70,10 +70,7 @@ impl Disk for RealDisk {
         fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)?;
         // Fsync the directory entries of newly created ancestors. The caller fsyncs the entry of `path` itself, but
         // doesn't know which ancestors are new.
-        path.ancestors()
-            .skip(2)
-            .take(missing)
-            .try_for_each(|parent| self.sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent }))
+        path.ancestors().skip(1).take(missing).try_for_each(|dir| self.sync_dir(parent(dir)))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {

@@ -10,7 +10,7 @@ use quorate_format::position::Position;
 use quorate_format::wal::{Encoder, Record, SegmentName, Snapshot};
 
 use super::segment::{self, TempSegment};
-use crate::disk::Disk;
+use crate::disk::{Disk, parent};
 use crate::entry::{ConfState, Entry, HardState, Metadata};
 use crate::error::Error;
 use crate::options::Options;
@@ -118,7 +118,7 @@ fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
 /// Fsyncs the parent of the WAL directory.
 pub(crate) fn sync_parent(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     use io::ErrorKind;
-    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = parent(dir);
     match disk.sync_dir(parent).map_err(|error| (error.kind(), error)) {
         // Ignore a parent directory that is read-only, inaccessible or can't be fsynced. This happens if the WAL
         // directory is a mount point, whose directory entry needs no fsync.
