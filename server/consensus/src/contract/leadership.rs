@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use openraft::raft::VoteRequest;
+use openraft::ChangeMembers;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use quorate_format::position::Position;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::scripted::{HEARTBEAT, LEASE, MARGIN, Member, Rpc, VOTERS, heartbeat};
+use super::scripted::{HEARTBEAT, LEASE, MARGIN, Member, Rpc, VOTERS, first_append, in_time};
 use super::{TERM, THIRD_ID};
 use crate::error::Error;
 use crate::testing::{OWN_ID, PEER_ID};
@@ -80,11 +81,7 @@ async fn follower_accepts_heartbeat_while_its_disk_is_busy() {
     let member = Member::follower().await;
     sleep(MARGIN).await;
     quorate_machine::threads::simulate(|| Duration::from_secs(10));
-    let mut append = heartbeat(TERM);
-    let log_id = types::log_id(Position::new(TERM, 2)).unwrap();
-    append.prev_log_id = types::log_id(Position::new(1, 1));
-    append.entries.push(types::Entry { log_id, payload: openraft::EntryPayload::Blank });
-    timeout(LEASE, member.raft.on_append(append)).await.unwrap_err();
+    timeout(LEASE, member.raft.on_append(first_append())).await.unwrap_err();
     timeout(MARGIN, member.follow()).await.unwrap();
     assert!(member.raft.own_vote().await.unwrap().1 < MARGIN);
 }
@@ -130,4 +127,36 @@ async fn election_timer_ends_failed_transfer() {
         assert_eq!(member.sent(Rpc::PreVote), []);
         member.put(1).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn transferee_waits_one_lease_for_log_of_leader() {
+    for (delay, expected) in [(LEASE - MARGIN, (TERM + 1, OWN_ID)), (LEASE + MARGIN, (TERM, PEER_ID))] {
+        let (member, append) = (Member::follower().await, first_append());
+        let request = TransferLeaderRequest::new(append.vote, OWN_ID, append.last_log_id());
+        let catch_up = async {
+            sleep(delay).await;
+            assert_eq!(member.sent(Rpc::Vote), []);
+            in_time(member.raft.on_append(append)).await.unwrap().unwrap();
+        };
+        let (response, ()) = tokio::join!(in_time(member.raft.on_transfer(request)), catch_up);
+        assert_eq!(response.unwrap().is_ok(), delay < LEASE);
+        sleep(HEARTBEAT).await;
+        assert_eq!(member.term_and_leader(), expected);
+        assert_eq!(member.sent(Rpc::PreVote), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_leader_steps_down_shortly_after_commit() {
+    let member = Member::leader(&[OWN_ID, PEER_ID]).await;
+    // The commit takes longer than the delay before stepping down.
+    member.script.send_modify(|script| script.round_trip = 3 * HEARTBEAT);
+    let membership = member.raft.membership();
+    in_time(member.raft.propose_change(ChangeMembers::RemoveVoters([OWN_ID].into()), &membership)).await.unwrap();
+    sleep(HEARTBEAT + MARGIN).await;
+    assert!(member.raft.matched().is_some(), "it still replicates");
+    sleep(2 * HEARTBEAT).await;
+    assert!(member.raft.matched().is_none());
+    assert!(matches!(member.put(1).await, Err(Error::NotLeader)));
 }

@@ -1,11 +1,12 @@
-//! The leader's append streams.
+//! The leader's append streams and snapshot transfers.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use futures::StreamExt;
 use openraft::EntryPayload;
 use openraft::errors::{NetworkError, RPCError};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::THIRD_ID;
 use super::scripted::{AppendStream, BACKOFF, LEASE, MARGIN, Member, VOTERS, in_time, put_request, unreachable};
@@ -90,4 +91,25 @@ async fn closed_stream_is_polled_to_its_end_but_does_not_delay_purge() {
     for _ in 0..=responses.max_capacity() {
         in_time(responses.send(Ok(Ok(None)))).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_snapshot_transfer_is_not_cancelled() {
+    let mut member = Member::leader(VOTERS).await;
+    let stream = member.idle_stream().await;
+    member.put(1).await.unwrap();
+    in_time(member.raft.purge_applied_log()).await.unwrap();
+    sleep(MARGIN).await;
+    stream.responses.send(Err(network_error())).await.unwrap();
+    let fail_streams = async {
+        while member.script.borrow().snapshots.is_empty() {
+            if let Ok(stream) = timeout(MARGIN, member.next_stream()).await {
+                stream.responses.send(Err(network_error())).await.unwrap();
+            }
+        }
+    };
+    in_time(fail_streams).await;
+    sleep(Duration::from_secs(60)).await;
+    let alive: Vec<_> = member.script.borrow().snapshots.iter().map(Weak::strong_count).collect();
+    assert_eq!(alive, [1]);
 }

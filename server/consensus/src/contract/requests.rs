@@ -1,4 +1,4 @@
-//! Reads, writes and membership changes on the leader.
+//! Reads, writes and membership changes, and their outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use quorate_format::position::Position;
 use quorate_store::apply::Response;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::scripted::{HEARTBEAT, LEASE, MARGIN, Member, Rpc, VOTERS, heartbeat, in_time, put_request};
+use super::scripted::{HEARTBEAT, LEASE, MARGIN, Member, Rpc, VOTERS, first_append, heartbeat, in_time, put_request};
 use super::{TERM, THIRD_ID};
 use crate::error::Error;
 use crate::testing::{OWN_ID, PEER_ID};
@@ -118,4 +118,18 @@ async fn state_machine_may_respond_after_apply_has_returned() {
     let started = Instant::now();
     assert!(matches!(member.put(1).await, Ok(Response::Put(_))));
     assert!(started.elapsed() >= 2 * HEARTBEAT, "the response waits for the WAL, and then for the apply thread");
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_applied_advances_only_after_apply_has_returned() {
+    let (member, blank) = (Member::follower().await, Position::new(TERM, 2));
+    in_time(member.raft.on_append(first_append())).await.unwrap().unwrap();
+    quorate_machine::threads::simulate(|| LEASE);
+    let mut commit = heartbeat(TERM);
+    (commit.prev_log_id, commit.leader_commit) = (types::log_id(blank), types::log_id(blank));
+    member.raft.on_append(commit).await.unwrap().unwrap();
+    timeout(LEASE - MARGIN, member.raft.applied_beyond(TERM - 1)).await.unwrap_err();
+    in_time(member.raft.applied_beyond(TERM - 1)).await;
+    assert_eq!(member.store.applied(), blank);
+    timeout(LEASE, member.raft.applied_beyond(TERM)).await.unwrap_err();
 }

@@ -2,7 +2,7 @@
 //!
 //! Its threads are simulated. So with a paused clock, time passes only while the member is idle.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable}
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use prost::Message;
+use quorate_format::position::Position;
 use quorate_machine::threads;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{Store, apply};
@@ -47,7 +48,7 @@ pub struct Member {
     pub raft: Adapter,
     pub wal: Wal,
     pub script: watch::Sender<Script>,
-    store: Store,
+    pub store: Store,
     streams: mpsc::Receiver<AppendStream>,
     _fixture: Fixture,
 }
@@ -57,6 +58,8 @@ pub struct Member {
 pub struct Script {
     pub is_unreachable: bool,
     pub round_trip: Duration,
+    /// The snapshot transfers. Each stays alive until openraft cancels or drops it.
+    pub snapshots: Vec<Weak<()>>,
     /// The RPCs to [`PEER_ID`].
     sent: Vec<(Rpc, Instant)>,
 }
@@ -187,6 +190,13 @@ pub fn heartbeat(term: u64) -> Append {
     Append { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None }
 }
 
+/// Returns the first append of the leader of [`TERM`], which has the blank entry 2.
+pub fn first_append() -> Append {
+    let log_id = types::log_id(Position::new(TERM, 2)).unwrap();
+    let entries = vec![types::Entry { log_id, payload: openraft::EntryPayload::Blank }];
+    Append { prev_log_id: types::log_id(Position::new(1, 1)), entries, ..heartbeat(TERM) }
+}
+
 pub fn put_request(value_bytes: usize) -> Bytes {
     let header = Some(pb::RequestHeader { id: REQUEST_ID, ..Default::default() });
     let put = Some(pb::PutRequest { key: "key".into(), value: vec![0; value_bytes].into(), ..Default::default() });
@@ -274,6 +284,8 @@ impl RaftNetworkV2<C> for Client {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        let transfer = Arc::new(());
+        self.peers.script.send_modify(|script| script.snapshots.push(Arc::downgrade(&transfer)));
         Err(StreamingError::Closed(cancel.await))
     }
 }
