@@ -53,6 +53,15 @@ fn every_script_passes() {
 }
 
 #[test]
+fn mutants_name_only_existing_scripts() {
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/mutants")).unwrap() {
+        let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
+        let script = text.lines().find_map(|line| line.strip_prefix("script: "));
+        assert!(script.is_none_or(|name| Script::named(name).is_some()), "{text}");
+    }
+}
+
+#[test]
 fn invariants_hold_under_random_faults() {
     let summary = check(BASIC_SEEDS.map(run));
     assert!(summary.faults("installed snapshots") > 0, "no member needed a snapshot");

@@ -29,7 +29,7 @@ pub struct Arguments {
 
 pub fn run(paths: &Paths, arguments: &Arguments) -> Result<(), Failure> {
     let Arguments { only, minutes } = arguments;
-    let MutatedSources { mut names, contents, errors } = switches::apply_all(&paths.checkout)?;
+    let MutatedSources { mut names, scripts, contents, errors } = switches::apply_all(&paths.checkout)?;
     if !errors.is_empty() {
         return Err(Failure(errors.join("\n")));
     }
@@ -42,7 +42,7 @@ pub fn run(paths: &Paths, arguments: &Arguments) -> Result<(), Failure> {
     for (simulator, names) in [("quorate-raft-simulator", raft), ("quorate-simulator", server)] {
         if !names.is_empty() {
             let binary = copy::build(paths, &contents, simulator)?;
-            outcome = outcome.and(trial::run(&binary, &names, Duration::from_secs(60 * minutes)));
+            outcome = outcome.and(trial::run(&binary, &names, &scripts, Duration::from_secs(60 * minutes)));
         }
     }
     outcome

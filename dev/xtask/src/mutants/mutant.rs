@@ -2,7 +2,7 @@
 //!
 //! The file has a sentence that says what goes wrong, the path of a source file, and a change as in a diff. The changed
 //! text is an expression or whole statements. Lines without `-` and `+` are context. Spaces and line breaks may differ
-//! from the source.
+//! from the source. A line `script: NAME` below the sentence names the simulator's script to try first.
 //!
 //! ```text
 //! A member sends its vote before persisting it.
@@ -17,6 +17,7 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub struct Mutant {
     pub name: String,
+    pub script: Option<String>,
     /// Path of the source file, relative to the checkout.
     pub source: String,
     /// Context directly before and after the changed code.
@@ -29,9 +30,10 @@ pub struct Mutant {
 impl Mutant {
     /// Returns `None` if a part is missing.
     pub fn parse(name: &str, text: &str) -> Option<Self> {
-        let (_sentence, change) = text.split_once("\n\n")?;
+        let (header, change) = text.split_once("\n\n")?;
         let (source, change) = change.split_once('\n')?;
-        let mut mutant = Self { name: name.to_owned(), source: source.to_owned(), ..Self::default() };
+        let script = header.lines().find_map(|line| line.strip_prefix("script: ")).map(str::to_owned);
+        let mut mutant = Self { name: name.to_owned(), script, source: source.to_owned(), ..Self::default() };
         for line in change.lines() {
             let (mark, text) = line.split_at_checked(1)?;
             let part = match mark {

@@ -18,6 +18,8 @@ pub const MUTANT_ENV: &str = "QUORATE_MUTANT";
 pub struct MutatedSources {
     /// Names of the mutants, in order.
     pub names: Vec<String>,
+    /// The script of each mutant that names one.
+    pub scripts: BTreeMap<String, String>,
     /// Contents of the changed files, by path relative to the checkout.
     pub contents: BTreeMap<PathBuf, String>,
     /// An error message for each mutant that doesn't apply.
@@ -69,6 +71,7 @@ impl MutatedSources {
                 continue;
             };
             self.names.push(mutant.name.clone());
+            self.scripts.extend(mutant.script.clone().map(|script| (mutant.name.clone(), script)));
             spans.push((span, mutant));
         }
         // Replace from the end, so that earlier offsets stay valid.
@@ -130,10 +133,11 @@ mod tests {
         write("a/src/lib.rs", "//! A crate.\n");
         write("a/src/b.rs", "fn b() { one(); two() }\n");
         write(&format!("{MUTANTS_DIR}/first.txt"), "One is left out.\n\na/src/b.rs\n-one();\n");
-        write(&format!("{MUTANTS_DIR}/second.txt"), "Two is three.\n\na/src/b.rs\n-two()\n+three()\n");
+        write(&format!("{MUTANTS_DIR}/second.txt"), "Two is three.\nscript: count\n\na/src/b.rs\n-two()\n+three()\n");
         write(&format!("{MUTANTS_DIR}/third.txt"), "Both are left out.\n\na/src/b.rs\n-one(); two()\n+four()\n");
-        let MutatedSources { names, contents, errors } = apply_all(checkout.path()).unwrap();
+        let MutatedSources { names, scripts, contents, errors } = apply_all(checkout.path()).unwrap();
         assert_eq!(names, ["first", "second"]);
+        assert_eq!(scripts, BTreeMap::from([("second".to_owned(), "count".to_owned())]));
         assert!(errors.len() == 1 && errors[0].contains("third.txt"), "{errors:?}");
         let changed: String = contents[Path::new("a/src/b.rs")].split_whitespace().collect();
         assert_eq!(

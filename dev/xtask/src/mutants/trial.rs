@@ -1,5 +1,6 @@
 //! Runs simulations with each mutant in turn, and prints the seed that detects it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZero;
 use std::path::Path;
@@ -20,6 +21,8 @@ const FINDING_LENGTH: usize = 160;
 pub const RAFT_PREFIX: &str = "raft-";
 /// The simulator's flag for the mutants with each prefix. etcd's nodes have no mutants, and would only hide ours.
 const FLAGS: [(&str, &str); 2] = [("takeover-", "--takeover"), (RAFT_PREFIX, "--no-etcd")];
+/// The seeds that run a mutant's script. Later ones choose as usual, in case the script no longer detects it.
+const SCRIPT_SEEDS: u64 = 40;
 
 /// A seed that detects a mutant, and the violation that it reports.
 struct Detection {
@@ -28,14 +31,19 @@ struct Detection {
 }
 
 /// Runs each mutant for at most `timeout`, and prints the result. Fails if any mutant survives.
-pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Failure> {
+pub fn run(
+    binary: &Path,
+    names: &[String],
+    scripts: &BTreeMap<String, String>,
+    timeout: Duration,
+) -> Result<(), Failure> {
     let width = names.iter().map(String::len).max().unwrap_or_default();
     println!("{:width$}  {:>6}  {:>7}  finding", "mutant", "seed", "seconds");
     let mut found = 0;
     for name in names {
         let started = Instant::now();
-        let flag = FLAGS.iter().find_map(|(prefix, flag)| name.starts_with(prefix).then_some(*flag));
-        let trial = search(|mutant, seed| simulate(binary, flag, mutant, seed), name, timeout);
+        let script = scripts.get(name).map(String::as_str);
+        let trial = search(|mutant, seed| simulate(binary, &flags(name, script, seed), mutant, seed), name, timeout);
         let seconds = started.elapsed().as_secs();
         found += usize::from(trial.is_some());
         let (seed, finding) = match trial {
@@ -46,8 +54,17 @@ pub fn run(binary: &Path, names: &[String], timeout: Duration) -> Result<(), Fai
     }
     println!("to see the events of a finding: {MUTANT_ENV}=MUTANT {} --seed SEED --trace", binary.display());
     FLAGS.iter().for_each(|(prefix, flag)| println!("for a mutant named {prefix}*, add {flag}"));
+    println!("for a mutant that names a script, and a seed up to {SCRIPT_SEEDS}, add --script NAME instead");
     println!("{found} of {} mutants found", names.len());
     if found == names.len() { Ok(()) } else { Err(Failure("the simulator has missed a mutant".into())) }
+}
+
+/// Returns the simulator's flags for one seed of a mutant.
+fn flags<'a>(name: &str, script: Option<&'a str>, seed: u64) -> Vec<&'a str> {
+    match script {
+        Some(script) if seed <= SCRIPT_SEEDS => vec!["--script", script],
+        _ => FLAGS.iter().filter(|(prefix, _)| name.starts_with(prefix)).map(|(_, flag)| *flag).collect(),
+    }
 }
 
 /// Runs seeds on all CPUs until one detects the mutant. `simulate` returns the seed's violation, if any.
@@ -80,10 +97,10 @@ fn search(
 }
 
 /// Simulates a seed and returns the violation, if any.
-fn simulate(binary: &Path, flag: Option<&str>, mutant: &str, seed: u64) -> io::Result<Option<String>> {
+fn simulate(binary: &Path, flags: &[&str], mutant: &str, seed: u64) -> io::Result<Option<String>> {
     let mut command = Command::new(binary);
     command.args(["--seed", &seed.to_string()]).env(MUTANT_ENV, mutant).stdin(Stdio::null()).stderr(Stdio::null());
-    let output = command.args(flag).output()?;
+    let output = command.args(flags).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let report = text.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok());
     Ok(match report {
@@ -95,6 +112,13 @@ fn simulate(binary: &Path, flag: Option<&str>, mutant: &str, seed: u64) -> io::R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_first_seeds_run_script_of_mutant() {
+        assert_eq!(flags("takeover-wrong", Some("count"), SCRIPT_SEEDS), ["--script", "count"]);
+        assert_eq!(flags("takeover-wrong", Some("count"), SCRIPT_SEEDS + 1), ["--takeover"]);
+        assert!(flags("wrong", None, 1).is_empty());
+    }
 
     #[test]
     fn mutant_is_detected_only_by_seed_that_passes_on_unmutated_code() {
