@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use quorate_format::data_dir::{MEMBER, RESTORING};
 use quorate_format::wal::SegmentName;
 
+use crate::dir::{sync, sync_parent};
+
 /// Staging directory for the WAL, inside `--wal-dir`.
 pub(crate) const WAL_STAGING_DIR: &str = "restoring";
 /// Marker file in the staging directory that identifies the restored WAL segment. It is ignored once that directory is
@@ -77,7 +79,7 @@ fn remove(path: &Path) -> io::Result<()> {
     } else {
         fs::remove_file(path)?
     }
-    sync(parent(path))
+    sync_parent(path)
 }
 
 /// Returns the path of the only segment of a new WAL.
@@ -106,12 +108,4 @@ fn fingerprint(segment: &Path) -> io::Result<String> {
 
 pub(crate) fn exists(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok()
-}
-
-pub(crate) fn parent(path: &Path) -> &Path {
-    path.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-pub(crate) fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }

@@ -14,6 +14,7 @@
 
 mod cluster;
 pub mod database;
+mod dir;
 mod error;
 mod etcd_wal;
 mod initial;
@@ -26,6 +27,7 @@ pub mod store;
 mod target_dirs;
 
 pub use cluster::{Cluster, Member};
+pub use dir::sync_parent;
 pub use error::Error;
 pub use leftovers::Leftovers;
 pub use staging::{Format, Staging};

@@ -12,7 +12,8 @@ use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::{MEMBER, RESTORING};
 
 use crate::database::{self, Contents, RestoreStats};
-use crate::leftovers::{self, WAL_MARKER, WAL_STAGING_DIR, exists, segment_in, sync};
+use crate::dir::sync;
+use crate::leftovers::{self, WAL_MARKER, WAL_STAGING_DIR, exists, segment_in};
 use crate::{Cluster, Error, Leftovers, TargetDirs, etcd_wal, store};
 
 /// Format of a data directory.

@@ -3,8 +3,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crate::leftovers::{parent, sync};
-use crate::{Error, Leftovers};
+use crate::{Error, Leftovers, sync_parent};
 
 /// The data and WAL directories of a restore, locked against concurrent restores. Dropping this unlocks them, and
 /// removes those that it created if they are still empty.
@@ -67,7 +66,7 @@ impl TargetDirs {
 
     /// Fsyncs the parents of the created directories.
     pub(crate) fn sync_parents(&self) -> io::Result<()> {
-        self.created.iter().try_for_each(|dir| sync(parent(dir)))
+        self.created.iter().try_for_each(|dir| sync_parent(dir))
     }
 }
 

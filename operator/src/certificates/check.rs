@@ -21,12 +21,11 @@ pub fn leaf(
     trusted_by: &CaBundle,
     now: Timestamp,
 ) -> Result<(), String> {
-    if kind != CertKind::Client {
-        for host in hosts(cluster, kind) {
-            verify(material, trusted_by, Role::Server, Some(&host), now).map_err(|error| {
-                format!("tls.crt isn't accepted for {host} ({error}); issue it for {}", required_sans(cluster, kind))
-            })?;
-        }
+    let sans = required_sans(cluster, kind);
+    for host in sans.iter().map(|san| san.replace('*', "any-member")) {
+        verify(material, trusted_by, Role::Server, Some(&host), now).map_err(|error| {
+            format!("tls.crt isn't accepted for {host} ({error}); issue it for {}", sans.join(" and "))
+        })?;
     }
     if kind == CertKind::Server {
         return Ok(());
@@ -44,24 +43,14 @@ pub fn leaf(
     }
 }
 
-/// Returns example host names for which the certificate must be valid.
-fn hosts(cluster: &EtcdCluster, kind: CertKind) -> Vec<String> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let member = format!("any-member.{}.{namespace}.svc", name::peers(&name));
-    match kind {
-        CertKind::Server => vec![member, format!("{}.{namespace}.svc", name::client(&name))],
-        CertKind::Peer => vec![member, format!("{}.{namespace}.svc", name::peers(&name))],
-        CertKind::Client => Vec::new(),
-    }
-}
-
-fn required_sans(cluster: &EtcdCluster, kind: CertKind) -> String {
+/// Returns the names for which the certificate must be valid.
+fn required_sans(cluster: &EtcdCluster, kind: CertKind) -> Vec<String> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let members = format!("*.{}.{namespace}.svc", name::peers(&name));
     match kind {
-        CertKind::Server => format!("{members} and {}.{namespace}.svc", name::client(&name)),
-        CertKind::Peer => format!("{members} and {}.{namespace}.svc", name::peers(&name)),
-        CertKind::Client => String::new(),
+        CertKind::Server => vec![members, format!("{}.{namespace}.svc", name::client(&name))],
+        CertKind::Peer => vec![members, format!("{}.{namespace}.svc", name::peers(&name))],
+        CertKind::Client => Vec::new(),
     }
 }
 

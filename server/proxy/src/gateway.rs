@@ -192,18 +192,8 @@ async fn remotes(arguments: &Gateway) -> Result<Vec<Remote>, Error> {
 /// verification.
 async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Error> {
     let name = arguments.discovery_srv_name.as_deref().unwrap_or_default();
-    let services = quorate_dns::lookup_srv("etcd-client", name, domain).await;
-    let mut reasons = Vec::new();
-    let mut targets = Vec::new();
-    for (uses_tls, (_, found)) in [(true, services.tls), (false, services.plain)] {
-        match found {
-            Ok(_) if !uses_tls && !arguments.insecure_discovery => {
-                reasons.push("members without TLS are skipped, see --insecure-discovery".to_owned());
-            }
-            Ok(found) => targets.extend(found),
-            Err(error) => reasons.push(error.to_string()),
-        }
-    }
+    let (found, mut reasons) = crate::srv::members(domain, name, arguments.insecure_discovery).await;
+    let mut targets: Vec<_> = found.into_iter().map(|(_, target)| target).collect();
     if let Some(ca_file) = &arguments.trusted_ca_file {
         let dial = Dialer::new(Connector::new(Settings {
             ca_file: Some(ca_file.clone()),

@@ -5,3 +5,4 @@ pub mod command;
 pub mod discovery;
 pub mod gateway;
 pub mod grpc;
+mod srv;

@@ -9,7 +9,8 @@ use quorate_wal::{Options, Wal};
 
 use super::original::Entry;
 use super::{Error, Original, STORE, WAL};
-use crate::leftovers::{exists, sync};
+use crate::dir::sync;
+use crate::leftovers::exists;
 use crate::staging::CleanupErrorHandler;
 use crate::{Leftovers, TargetDirs};
 

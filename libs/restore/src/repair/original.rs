@@ -6,7 +6,8 @@ use quorate_format::data_dir::MEMBER;
 use quorate_format::wal::SegmentName;
 
 use super::{Error, STORE, WAL};
-use crate::leftovers::{LOST_AND_FOUND, parent};
+use crate::dir::parent;
+use crate::leftovers::LOST_AND_FOUND;
 
 /// Guards against symlink loops. A member's files are at most four levels deep.
 const DEPTH_MAX: usize = 8;

@@ -136,11 +136,9 @@ fn upstream(arguments: &Serve, embedded_socket: &Path) -> Result<Upstream, Error
 }
 
 fn server_tls(arguments: &Serve) -> Result<Option<ListenerTls>, Error> {
-    let (cert, key) = match (&arguments.cert_file, &arguments.key_file) {
-        (Some(cert), Some(key)) => (cert.clone(), key.clone()),
-        (None, None) => return Ok(None),
-        _ => return Err(Error::IncompleteKeyPair("cert-file", "key-file")),
-    };
+    let incomplete = Error::IncompleteKeyPair("cert-file", "key-file");
+    let pair = client::key_pair(arguments.cert_file.as_deref(), arguments.key_file.as_deref(), incomplete)?;
+    let Some((cert, key)) = pair else { return Ok(None) };
     let acceptor = server::Acceptor::new(server::Settings {
         cert,
         key,

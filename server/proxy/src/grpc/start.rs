@@ -206,23 +206,12 @@ async fn endpoints(arguments: &GrpcProxy) -> Result<Vec<String>, Error> {
         return Ok(arguments.endpoints.clone());
     };
     let name = arguments.discovery_srv_name.as_deref().unwrap_or_default();
-    let services = quorate_dns::lookup_srv("etcd-client", name, domain).await;
-    let mut reasons = Vec::new();
-    let mut found = Vec::new();
-    for (scheme, (_, targets)) in [("https", services.tls), ("http", services.plain)] {
-        match targets {
-            Ok(_) if scheme == "http" && !arguments.insecure_discovery => {
-                reasons.push("members without TLS are skipped, see --insecure-discovery".to_owned());
-            }
-            Ok(targets) => {
-                found.extend(targets.iter().map(|target| format!("{scheme}://{}:{}", target.host, target.port)));
-            }
-            Err(error) => reasons.push(error.to_string()),
-        }
-    }
+    let (found, reasons) = crate::srv::members(domain, name, arguments.insecure_discovery).await;
     match found.is_empty() {
         true => Err(Error::Discovery { domain: domain.to_owned(), reason: reasons.join("; ") }),
-        false => Ok(found),
+        false => {
+            Ok(found.iter().map(|(scheme, target)| format!("{scheme}://{}:{}", target.host, target.port)).collect())
+        }
     }
 }
 

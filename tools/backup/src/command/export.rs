@@ -132,8 +132,7 @@ fn publish(from: &Path, output: &Path) -> Result<(), Error> {
         },
         renamed => renamed.map_err(|error| to_error(error.into()))?,
     }
-    let dir = output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(to_error)
+    quorate_restore::sync_parent(output).map_err(to_error)
 }
 
 #[cfg(test)]

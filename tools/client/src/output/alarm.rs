@@ -25,11 +25,7 @@ impl Printable for AlarmResponse {
     fn fields(&self, style: Style) -> Option<OutputLines> {
         let mut out = header::fields(self.header.as_ref(), style.hex);
         for alarm in &self.alarms {
-            if style.hex {
-                out.field("MemberID", format_args!("{:x}", alarm.member_id));
-            } else {
-                out.field("MemberID", alarm.member_id);
-            }
+            out.id_field("MemberID", alarm.member_id, style.hex);
             out.field("AlarmType", name(alarm));
             out.line("");
         }

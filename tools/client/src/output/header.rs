@@ -8,13 +8,8 @@ use super::{Object, OutputLines};
 pub(super) fn fields(header: Option<&ResponseHeader>, hex: bool) -> OutputLines {
     let mut out = OutputLines::new();
     let header = header.copied().unwrap_or_default();
-    if hex {
-        out.field("ClusterID", format_args!("{:x}", header.cluster_id));
-        out.field("MemberID", format_args!("{:x}", header.member_id));
-    } else {
-        out.field("ClusterID", header.cluster_id);
-        out.field("MemberID", header.member_id);
-    }
+    out.id_field("ClusterID", header.cluster_id, hex);
+    out.id_field("MemberID", header.member_id, hex);
     if header.revision > 0 {
         out.field("Revision", header.revision);
     }

@@ -26,11 +26,7 @@ pub(super) fn pair_fields(prefix: &str, pair: &KeyValue, style: Style, out: &mut
     out.field(&format!("{prefix}ModRevision"), pair.mod_revision);
     out.field(&format!("{prefix}Version"), pair.version);
     out.quoted_field(&format!("{prefix}Value"), &pair.value);
-    if style.hex {
-        out.field(&format!("{prefix}Lease"), format_args!("{:016x}", pair.lease));
-    } else {
-        out.field(&format!("{prefix}Lease"), pair.lease);
-    }
+    out.lease_field(&format!("{prefix}Lease"), pair.lease, style.hex);
 }
 
 pub(super) fn pair_object(pair: &KeyValue) -> Object {

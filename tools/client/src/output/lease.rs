@@ -39,17 +39,9 @@ fn encode_header(header: Option<&ResponseHeader>) -> Option<Vec<u8>> {
     Some(header.map(Message::encode_to_vec).unwrap_or_default())
 }
 
-fn id_field(id: i64, style: Style, out: &mut OutputLines) {
-    if style.hex {
-        out.field("ID", format_args!("{id:016x}"));
-    } else {
-        out.field("ID", id);
-    }
-}
-
 fn ttl_fields(header: Option<&ResponseHeader>, id: i64, ttl: i64, style: Style) -> OutputLines {
     let mut out = header::fields(header, style.hex);
-    id_field(id, style, &mut out);
+    out.lease_field("ID", id, style.hex);
     out.field("TTL", ttl);
     out
 }
@@ -165,7 +157,7 @@ impl Printable for LeaseList {
     fn fields(&self, style: Style) -> Option<OutputLines> {
         let mut out = header::fields(self.0.header.as_ref(), style.hex);
         for lease in &self.0.leases {
-            id_field(lease.id, style, &mut out);
+            out.lease_field("ID", lease.id, style.hex);
         }
         Some(out)
     }

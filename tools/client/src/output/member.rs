@@ -35,11 +35,7 @@ impl Printable for MemberListResponse {
     fn fields(&self, style: Style) -> Option<OutputLines> {
         let mut out = header::fields(self.header.as_ref(), style.hex);
         for member in &self.members {
-            if style.hex {
-                out.field("ID", format_args!("{:x}", member.id));
-            } else {
-                out.field("ID", member.id);
-            }
+            out.id_field("ID", member.id, style.hex);
             out.quoted_field("Name", member.name.as_bytes());
             for url in &member.peer_ur_ls {
                 out.quoted_field("PeerURL", url.as_bytes());

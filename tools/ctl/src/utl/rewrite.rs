@@ -68,7 +68,7 @@ impl Database {
         let written = Reader::open(temporary.path()).and_then(|written| written.check());
         written.map_err(|error| format!("the new file is corrupt: {}", error_chain(&error)))?;
         temporary.persist(&self.path).map_err(|error| failed("could not replace the file in", error.error))?;
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| failed("could not sync", error))?;
+        quorate_restore::sync_parent(&self.path).map_err(|error| failed("could not sync", error))?;
         Ok(size_bytes)
     }
 

@@ -6,9 +6,9 @@ use quorate_client::failure::Failure;
 use quorate_client::go::format_size;
 use quorate_client::output::{Json, Object, OutputLines, Printable, Style, Table};
 use quorate_format::bbolt::{Error, Reader};
-use quorate_format::error_chain;
 use quorate_format::hash_kv::user_key;
 use quorate_format::revision::RevisionKey;
+use quorate_format::{crc32c_append, error_chain};
 
 use super::progress::Progress;
 use super::{UtlContext, failed, source};
@@ -68,11 +68,11 @@ fn summarize(reader: &Reader) -> Result<Summary, String> {
     let mut live_keys = HashSet::new();
     let mut progress = Progress::new("reading", reader.size_bytes());
     for name in reader.buckets().map_err(to_message)? {
-        summary.hash = crc32c(summary.hash, &name);
+        summary.hash = crc32c_append(summary.hash, &name);
         let Some(bucket) = reader.bucket(&name).map_err(to_message)? else { continue };
         let mut rows = bucket.rows();
         while let Some(row) = rows.next().map_err(to_message)? {
-            summary.hash = crc32c(crc32c(summary.hash, &row.key), &row.value);
+            summary.hash = crc32c_append(crc32c_append(summary.hash, &row.key), &row.value);
             progress.add(row.key.len() + row.value.len());
             if name != "key" {
                 continue;
@@ -91,10 +91,6 @@ fn summarize(reader: &Reader) -> Result<Summary, String> {
     }
     summary.total_keys = live_keys.len();
     Ok(summary)
-}
-
-fn crc32c(crc: u32, bytes: &[u8]) -> u32 {
-    quorate_format::crc32c_append(crc, bytes)
 }
 
 impl Printable for Summary {

@@ -306,11 +306,7 @@ impl Broadcast {
     /// established watcher's stream is failed, so that its client can log in again. Clients would ignore a rejection of
     /// a watcher that was already created.
     fn cancel(self: &Arc<Self>, message: pb::WatchResponse, hub: &Hub) {
-        let subscribers = {
-            let mut state = self.state();
-            state.is_closed = true;
-            std::mem::take(&mut state.subscribers)
-        };
+        let subscribers = self.close();
         let compacted = message.compact_revision;
         let interrupted = Status::unavailable(format!("the watch can't continue: {}", message.cancel_reason));
         let message = Arc::new(message);
@@ -325,13 +321,14 @@ impl Broadcast {
         }
     }
 
+    fn close(&self) -> Vec<Subscriber> {
+        let mut state = self.state();
+        state.is_closed = true;
+        std::mem::take(&mut state.subscribers)
+    }
+
     fn fail(&self, status: &Status) {
-        let subscribers = {
-            let mut state = self.state();
-            state.is_closed = true;
-            std::mem::take(&mut state.subscribers)
-        };
-        for subscriber in subscribers {
+        for subscriber in self.close() {
             subscriber.send_final(Notification::Failed(status.clone()));
         }
     }

@@ -36,6 +36,16 @@ impl OutputLines {
         self.field(name, go::quote(value));
     }
 
+    /// Adds a field with the ID of a member or a cluster.
+    pub(crate) fn id_field(&mut self, name: &str, id: u64, hex: bool) {
+        if hex { self.field(name, format_args!("{id:x}")) } else { self.field(name, id) }
+    }
+
+    /// Adds a field with the ID of a lease.
+    pub(crate) fn lease_field(&mut self, name: &str, id: i64, hex: bool) {
+        if hex { self.field(name, format_args!("{id:016x}")) } else { self.field(name, id) }
+    }
+
     pub fn append(&mut self, other: OutputLines) {
         self.0.extend(other.0);
     }

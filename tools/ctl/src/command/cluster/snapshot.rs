@@ -14,6 +14,7 @@ use quorate_client::{Client, Error, log};
 use quorate_format::{hex, private_file};
 use quorate_proto::etcdserverpb::SnapshotRequest;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_restore::sync_parent;
 use tokio::time::{Instant, timeout_at};
 
 use super::uncached::UncachedWriter;
@@ -104,17 +105,11 @@ impl PartFile {
     }
 
     fn finish(&self, destination: &Path) -> Result<(), String> {
-        fs::rename(&self.path, destination).and_then(|()| sync_parent_dir(destination)).map_err(|error| {
+        fs::rename(&self.path, destination).and_then(|()| sync_parent(destination)).map_err(|error| {
             let (from, to) = (self.path.display(), destination.display());
             format!("could not rename {from} to {to} (rename {from} {to}: {})", go::error_message(&error))
         })
     }
-}
-
-/// Fsyncs the parent directory of `path`, so that a rename survives a power loss.
-fn sync_parent_dir(path: &Path) -> io::Result<()> {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(dir)?.sync_all()
 }
 
 impl Drop for PartFile {
