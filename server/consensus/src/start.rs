@@ -30,7 +30,7 @@ use crate::native::{Native, monitor, snapshot_schedule};
 use crate::options::Options;
 use crate::status::{self, Status};
 use crate::storage::log_store::LogStore;
-use crate::storage::state_machine::{ForwardedProposals, StateMachine};
+use crate::storage::state_machine::StateMachine;
 use crate::types::Peer;
 
 /// Starts a member of a native cluster.
@@ -87,10 +87,8 @@ impl Startup {
         let Options { identity: Identity { member_id, .. }, heartbeat, election, pre_vote, .. } = self.options;
         let local = self.local.clone();
         let log = LogStore::new(local.wal.clone()).with_store(local.store.clone());
-        let forwarded = Arc::new(ForwardedProposals::default());
-        let replayed = replay(&self.options, &local.wal, &log, writer, forwarded.clone(), self.applied.clone()).await;
-        let machine = replayed.map_err(StartError::Replay)?;
-        let apply_failure = machine.failure();
+        let machine = self.replay(&log, writer).await.map_err(StartError::Replay)?;
+        let (forwarded, apply_failure) = (machine.forwarded(), machine.failure());
         let was_leader = local.wal.state().is_some_and(|state| state.vote_committed && state.vote == member_id);
 
         let raft = Arc::new(Adapter::start(&self.options, local.transport.clone(), log, machine).await?);
@@ -129,6 +127,17 @@ impl Startup {
         campaign::query_peer_logs(&native.campaigner, others, was_leader);
         Ok(handle)
     }
+
+    /// Creates the state machine and replays the WAL into it, up to the persisted commit index.
+    async fn replay(&self, log: &LogStore, mut writer: Writer) -> io::Result<StateMachine> {
+        let Options { observer, snapshot_dir, .. } = &self.options;
+        let wal = self.local.wal.clone();
+        let commit = wal.commit_index();
+        writer.set_wal_index_source(move || wal.durable_index());
+        let mut machine = StateMachine::new(writer, self.applied.clone(), observer.clone(), snapshot_dir.clone())?;
+        machine.replay(log, commit).await?;
+        Ok(machine)
+    }
 }
 
 /// Returns the voters of the newest membership, without this member.
@@ -136,25 +145,6 @@ async fn other_voters(raft: &Adapter, own_id: u64) -> Result<BTreeMap<u64, Peer>
     let (_, members) = raft.vote_and_membership().await.map_err(|error| StartError::Start(error.to_string()))?;
     let others = members.voter_ids().filter(|id| *id != own_id);
     Ok(others.filter_map(|id| Some((id, members.get_node(&id)?.clone()))).collect())
-}
-
-/// Creates the state machine and replays the WAL into it, up to the persisted commit index.
-async fn replay(
-    options: &Options,
-    wal: &Wal,
-    log: &LogStore,
-    mut writer: Writer,
-    forwarded: Arc<ForwardedProposals>,
-    applied: watch::Sender<Position>,
-) -> io::Result<StateMachine> {
-    let logged = wal.clone();
-    writer.set_wal_index_source(move || logged.durable_index());
-    let mut machine = StateMachine::new(writer.store(), writer, forwarded, options.snapshot_dir.clone())?;
-    machine.set_applied_sender(applied);
-    machine.set_observer(options.observer.clone());
-    let commit = wal.commit_index();
-    machine.replay(log, commit).await?;
-    Ok(machine)
 }
 
 /// Spawns a task that stops openraft's heartbeat timer while there are no peers. It would double the idle CPU time.

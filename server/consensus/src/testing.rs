@@ -1,6 +1,7 @@
 //! One real member for tests. Its peers are down, or played by the test.
 
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::membership::convert;
 use crate::membership::rules::ReconfigOptions;
 use crate::observer::NoopObserver;
 use crate::options::Options;
+use crate::storage::state_machine::StateMachine;
 use crate::timing::Timing;
 use crate::transport::Transport;
 
@@ -85,4 +87,8 @@ impl Fixture {
 pub fn transport(rpc: Duration) -> Transport {
     let timing = Timing { rpc, ..Timing::new(TEST_TIMEOUT, TEST_TIMEOUT) };
     Transport::new(Identity { cluster_id: 1, member_id: OWN_ID }, timing, Dialer::default(), Arc::new(NoopObserver))
+}
+
+pub fn state_machine(writer: store::Writer, snapshot_dir: PathBuf) -> StateMachine {
+    StateMachine::new(writer, Default::default(), Arc::new(NoopObserver), snapshot_dir).unwrap()
 }

@@ -22,8 +22,6 @@ pub fn config(options: &Options) -> Result<Config, StartError> {
         quorum_loss_probe_interval: Some(2 * lease_ms),
         // Affects only the campaign after a failed leadership transfer, which must end this leader's term.
         enable_pre_vote: Some(false),
-        // Covers the whole transfer, so it is generous. `transport::snapshot` aborts stalled transfers itself.
-        install_snapshot_timeout: 24 * 3600 * 1000,
         max_payload_entries: 4096,
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.catchup_entries,

@@ -97,8 +97,7 @@ impl Member {
         let (wal, options) = (simulated_wal(&fixture, voters).await, fixture.options(Duration::from_secs(1)));
         let (store, writer) = Store::open(&fixture.dir.path().join("store"), Default::default()).unwrap();
         let log = LogStore::new(wal.clone());
-        let mut machine =
-            StateMachine::new(store.clone(), writer, Arc::default(), options.snapshot_dir.clone()).unwrap();
+        let mut machine = crate::testing::state_machine(writer, options.snapshot_dir.clone());
         if loads_data {
             machine.replay(&log, 0).await.unwrap();
         }

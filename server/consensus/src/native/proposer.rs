@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_proto::peer::ProposeOutcome;
 use quorate_store::apply;
-use tokio::sync::oneshot;
 
 use crate::adapter::Adapter;
 use crate::error::Error;
@@ -30,52 +30,25 @@ impl Proposer {
         if leader == self.local.identity.member_id {
             return self.raft.append(data, None).await;
         }
-        Ok(self.forward(leader, term, id, data).await?.ok_or(Error::NotLeader)??)
-    }
-
-    /// Forwards a request to the leader. Returns `None` if the leader didn't accept it.
-    async fn forward(&self, leader: u64, term: u64, id: u64, data: Bytes) -> Result<Option<apply::Outcome>, Error> {
-        let mut applied = Registration::new(&self.forwarded, id);
-        let accepted = self.forwarder.send(leader, data);
-        tokio::pin!(accepted);
+        let mut registration = self.forwarded.register(id);
         tokio::select! {
             biased;
-            outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),
-            accepted = &mut accepted => match accepted {
-                Some(peer_outcome) => match peer_outcome {
-                    quorate_proto::peer::ProposeOutcome::NotLeader => Ok(None),
-                    quorate_proto::peer::ProposeOutcome::Unknown => Err(Error::LeaderFailed),
-                    quorate_proto::peer::ProposeOutcome::Applied => {
-                        (&mut applied.outcome).await.map(Some).map_err(|_| Error::Stopped)
-                    }
-                },
-                // The RPC failed, but the leader may have appended the request. Wait for it to be applied locally, and
-                // give up once an entry of a later term is applied.
-                None => tokio::select! {
-                    biased;
-                    outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),
-                    () = self.raft.applied_beyond(term) => Err(Error::LeaderFailed),
-                },
-            },
+            outcome = &mut registration.outcome => Ok(outcome.map_err(|_| Error::Stopped)??),
+            error = self.forward(leader, term, data) => Err(error),
         }
     }
-}
 
-/// Guard that subscribes to a forwarded proposal's outcome, and unsubscribes on drop.
-struct Registration<'a> {
-    forwarded: &'a ForwardedProposals,
-    id: u64,
-    outcome: oneshot::Receiver<apply::Outcome>,
-}
-
-impl<'a> Registration<'a> {
-    fn new(forwarded: &'a ForwardedProposals, id: u64) -> Self {
-        Self { forwarded, id, outcome: forwarded.register(id) }
-    }
-}
-
-impl Drop for Registration<'_> {
-    fn drop(&mut self) {
-        self.forwarded.forget(self.id);
+    /// Forwards a request to the leader. Returns only once this member shouldn't wait to apply it any longer.
+    async fn forward(&self, leader: u64, term: u64, data: Bytes) -> Error {
+        match self.forwarder.send(leader, data).await {
+            Some(ProposeOutcome::NotLeader) => Error::NotLeader,
+            Some(ProposeOutcome::Unknown) => Error::LeaderFailed,
+            Some(ProposeOutcome::Applied) => std::future::pending().await,
+            // The RPC failed, but the leader may have appended the request, before any entry of a later term.
+            None => {
+                self.raft.applied_beyond(term).await;
+                Error::LeaderFailed
+            }
+        }
     }
 }

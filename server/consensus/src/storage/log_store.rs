@@ -274,7 +274,7 @@ mod tests {
 
     use super::LogStore;
     use crate::storage::checkpoint::{Builder, Snapshot, SnapshotDir, SnapshotMeta};
-    use crate::storage::state_machine::{ForwardedProposals, StateMachine};
+    use crate::storage::state_machine::StateMachine;
     use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 
     #[tokio::test]
@@ -303,10 +303,8 @@ mod tests {
             let options = wal::Options { segment_bytes: 1 << 20, ..wal::Options::default() };
             let metadata = wal::Metadata { node_id: 1, cluster_id: 1 };
             let wal = Wal::create(&dir.path().join("wal"), metadata, options).unwrap();
-            let (store, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
-            let machine =
-                StateMachine::new(store, writer, Arc::new(ForwardedProposals::default()), dir.path().to_owned())
-                    .unwrap();
+            let (_, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
+            let machine = crate::testing::state_machine(writer, dir.path().to_owned());
             Ok((dir, PaddedLog { log: LogStore::new(wal), first: Arc::default() }, CheckpointingMachine(machine)))
         }
     }

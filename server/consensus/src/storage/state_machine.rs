@@ -11,7 +11,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use futures::{Stream, StreamExt};
@@ -38,39 +37,32 @@ const APPLY_BATCH_BYTES: usize = 1 << 20;
 /// Requests that this member forwarded to the leader, by request ID. Each gets its outcome when this member applies its
 /// entry.
 #[derive(Default)]
-pub struct ForwardedProposals {
-    waiting: Mutex<HashMap<u64, oneshot::Sender<apply::Outcome>>>,
-    count: AtomicUsize,
-}
+pub struct ForwardedProposals(Mutex<HashMap<u64, oneshot::Sender<apply::Outcome>>>);
 
 impl ForwardedProposals {
-    pub fn register(&self, id: u64) -> oneshot::Receiver<apply::Outcome> {
-        let (outcome, receiver) = oneshot::channel();
-        let mut waiting = self.waiting.lock();
-        waiting.insert(id, outcome);
-        self.count.store(waiting.len(), Ordering::Release);
-        receiver
-    }
-
-    pub fn forget(&self, id: u64) {
-        self.remove(id);
-    }
-
-    fn remove(&self, id: u64) -> Option<oneshot::Sender<apply::Outcome>> {
-        if self.count.load(Ordering::Acquire) == 0 {
-            return None;
-        }
-        let mut waiting = self.waiting.lock();
-        let sender = waiting.remove(&id);
-        self.count.store(waiting.len(), Ordering::Release);
-        sender
+    pub fn register(&self, id: u64) -> Registration<'_> {
+        let (sender, outcome) = oneshot::channel();
+        self.0.lock().insert(id, sender);
+        Registration { forwarded: self, id, outcome }
     }
 
     fn resolve(&self, id: u64, outcome: apply::Outcome) {
-        if let Some(sender) = self.remove(id) {
-            // The requester may have stopped waiting because of its timeout.
-            let _ = sender.send(outcome);
-        }
+        let Some(sender) = self.0.lock().remove(&id) else { return };
+        // The requester may have stopped waiting because of its timeout.
+        let _ = sender.send(outcome);
+    }
+}
+
+/// Subscribes to a forwarded proposal's outcome until it is dropped.
+pub struct Registration<'a> {
+    forwarded: &'a ForwardedProposals,
+    id: u64,
+    pub outcome: oneshot::Receiver<apply::Outcome>,
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.forwarded.0.lock().remove(&self.id);
     }
 }
 
@@ -115,21 +107,18 @@ impl Applier {
 }
 
 /// Passes the results of applying to the rest of the member.
-#[derive(Clone)]
 struct Publisher {
     forwarded: Arc<ForwardedProposals>,
     applied: watch::Sender<Position>,
     failure: watch::Sender<Option<String>>,
-    observer: Option<Arc<dyn Observer>>,
+    observer: Arc<dyn Observer>,
 }
 
 impl Publisher {
     fn publish(&self, batch: AppliedBatch, started: Instant) {
         let AppliedBatch { last, requesters, outcomes } = batch;
         debug_assert_eq!(requesters.len(), outcomes.len(), "each entry has one outcome");
-        if let Some(observer) = &self.observer {
-            observer.applied(outcomes.len(), last.index, started.elapsed());
-        }
+        self.observer.applied(outcomes.len(), last.index, started.elapsed());
         self.applied.send_replace(last);
         for ((responder, id), outcome) in requesters.into_iter().zip(outcomes) {
             match responder {
@@ -159,24 +148,19 @@ pub struct StateMachine {
 
 impl StateMachine {
     pub fn new(
-        store: Store,
         writer: Writer,
-        forwarded: Arc<ForwardedProposals>,
+        applied: watch::Sender<Position>,
+        observer: Arc<dyn Observer>,
         snapshot_dir: PathBuf,
     ) -> io::Result<Self> {
-        let applied = watch::Sender::new(store.applied());
-        let publisher = Arc::new(Publisher { forwarded, applied, failure: watch::Sender::new(None), observer: None });
+        let (store, failure) = (writer.store(), watch::Sender::new(None));
+        let publisher = Arc::new(Publisher { forwarded: Arc::default(), applied, failure, observer });
         let applier = DedicatedThread::start("apply", Applier { writer, members: members(&store)? })?;
         Ok(Self { store, log: None, applier, publisher, snapshot_dir, snapshot: Arc::default() })
     }
 
-    pub fn set_observer(&mut self, observer: Arc<dyn Observer>) {
-        Arc::make_mut(&mut self.publisher).observer = Some(observer);
-    }
-
-    /// Publishes the applied position through `applied`.
-    pub fn set_applied_sender(&mut self, applied: watch::Sender<Position>) {
-        Arc::make_mut(&mut self.publisher).applied = applied;
+    pub fn forwarded(&self) -> Arc<ForwardedProposals> {
+        self.publisher.forwarded.clone()
     }
 
     /// Returns the fatal error of a detached request. openraft learns of it only with its next call.
@@ -187,12 +171,6 @@ impl StateMachine {
     #[cfg(test)]
     pub fn store(&self) -> &Store {
         &self.store
-    }
-
-    fn report_installing(&self, in_progress: bool) {
-        if let Some(observer) = &self.publisher.observer {
-            observer.installing(in_progress);
-        }
     }
 
     /// Applies the log entries after the store's last flush, up to `commit`. Runs before Raft starts.
@@ -317,12 +295,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             );
         };
         log("applying snapshot");
-        self.report_installing(true);
+        self.publisher.observer.installing(true);
         let old = self.store.hold_database();
         let replaced = self.applier.run(move |applier| applier.install_snapshot(prepared)).await;
         // Closing and deleting a large database takes seconds, for which no entry should wait.
         drop(threads::spawn_blocking(move || drop(old)));
-        self.report_installing(false);
+        self.publisher.observer.installing(false);
         replaced??;
         debug_assert_eq!(self.store.applied(), incoming, "a snapshot has the position of its header");
         *self.snapshot.lock() = Some(meta.clone());
@@ -362,9 +340,9 @@ mod tests {
     /// The apply thread is simulated, so it runs only while the test waits.
     fn open() -> (TempDir, StateMachine) {
         let dir = tempfile::tempdir().unwrap();
-        let (store, writer) = Store::open(&dir.path().join("store"), quorate_store::Options::default()).unwrap();
+        let (_, writer) = Store::open(&dir.path().join("store"), quorate_store::Options::default()).unwrap();
         quorate_machine::threads::simulate(|| Duration::from_millis(1));
-        let machine = StateMachine::new(store, writer, Arc::default(), dir.path().to_owned()).unwrap();
+        let machine = crate::testing::state_machine(writer, dir.path().to_owned());
         (dir, machine)
     }
 
@@ -384,11 +362,12 @@ mod tests {
     async fn detached_request_is_published_only_after_store_has_it() {
         let (_dir, mut machine) = open();
         let store = machine.store.clone();
-        let (outcome, _awaited) = (machine.publisher.forwarded.register(7), store.await_response(7));
+        let forwarded = machine.forwarded();
+        let (mut registration, _awaited) = (forwarded.register(7), store.await_response(7));
         commit(&mut machine, 1, put(7)).await.unwrap();
         let indexes = || (machine.store.applied().index, machine.publisher.applied.borrow().index);
         assert_eq!(indexes(), (0, 0));
-        assert!(matches!(outcome.await, Ok(Ok(apply::Response::Put(_)))));
+        assert!(matches!((&mut registration.outcome).await, Ok(Ok(apply::Response::Put(_)))));
         assert_eq!(indexes(), (1, 1));
     }
 

@@ -16,7 +16,6 @@ pub mod wire;
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,10 +31,9 @@ use quorate_proto::peer::peer_client::PeerClient;
 use quorate_telemetry::traffic::{Meter, Metered};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
-use quorate_tls::net::{dial, grpc};
+use quorate_tls::net::grpc;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Uri};
-use tower::Service;
 
 use crate::headers::{ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, PROCESS_HEADER, TO_HEADER};
 use crate::integrity::acknowledged::Acknowledged;
@@ -230,6 +228,10 @@ impl Transport {
         let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
         let address = Address::parse(&url, false)
             .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
+        let connector = tower::service_fn(move |_: Uri| {
+            let (peer_connector, meter) = (peer_connector.clone(), meter.clone());
+            async move { peer_connector.connect().await.map(|stream| TokioIo::new(Metered::new(stream, meter))) }
+        });
         // Peer connections use more frequent keepalives and larger flow-control windows than client connections. If a
         // peer loses power and reboots quickly, the appends in flight are lost silently. Replication then stalls until
         // a keepalive ping triggers a TCP reset.
@@ -239,7 +241,7 @@ impl Transport {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20)
-            .connect_with_connector_lazy(connector(peer_connector, meter)))
+            .connect_with_connector_lazy(connector))
     }
 
     pub fn request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
@@ -446,19 +448,6 @@ impl Transport {
         self.timing
     }
 }
-
-/// Returns a connector that counts the bytes of its connections.
-fn connector(
-    peer_connector: PeerConnector,
-    meter: Arc<dyn Meter>,
-) -> impl Service<Uri, Response = Connected, Error = io::Error, Future: Send> + Clone + Send + 'static {
-    tower::service_fn(move |_: Uri| {
-        let (peer_connector, meter) = (peer_connector.clone(), meter.clone());
-        async move { Ok(TokioIo::new(Metered::new(peer_connector.connect().await?, meter))) }
-    })
-}
-
-type Connected = TokioIo<Metered<dial::Stream, dyn Meter>>;
 
 #[cfg(test)]
 mod tests {

@@ -350,8 +350,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let not_a_dir = dir.path().join("file");
         std::fs::write(&not_a_dir, "").unwrap();
-        let (store, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
-        let mut machine = StateMachine::new(store, writer, Arc::default(), not_a_dir).unwrap();
+        let (_, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
+        let mut machine = crate::testing::state_machine(writer, not_a_dir);
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         // An error here would be fatal to openraft.
         let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
