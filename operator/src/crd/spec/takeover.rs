@@ -57,8 +57,8 @@ mod tests {
     fn finalize_can_be_unset_only_until_takeover_is_finalized() {
         let requested = json!({"from": "etcd", "finalize": true});
         let update = |new: &Value, stage| cluster(new, stage).validate_cel_update(&cluster(&requested, stage));
+        update(&json!({"from": "etcd"}), "ReadyToFinalize").unwrap();
         for unset in [json!({"from": "etcd"}), Value::Null] {
-            update(&unset, "ReadyToFinalize").unwrap();
             let error = update(&unset, "Finalized").unwrap_err().to_string();
             assert!(error.contains("takeover.finalize can't be unset"), "{error}");
             // Annotations and restores finalize too, and must not block later updates.
@@ -68,6 +68,36 @@ mod tests {
             cluster(&unset, "Finalized").validate_cel_update(&cluster(&unset, "Finalized")).unwrap();
         }
         update(&json!({"from": "mirror/etcd", "finalize": true}), "Finalized").unwrap();
+    }
+
+    #[test]
+    fn single_member_of_spanning_cluster_cannot_unset_finalize() {
+        let bootstrap = json!({"spanning": {"peerUrl": "http://a:2380", "clientUrl": "http://a:2379",
+            "members": ["a"], "static": {"initialCluster": "a=http://a:2380,b=http://b:2380"}}});
+        let [old, new] = [true, false].map(|finalize| {
+            let mut site = cluster(&json!({"from": "etcd", "finalize": finalize}), "Finalized");
+            site.spec.replicas = 1;
+            site.spec.bootstrap = serde_json::from_value(bootstrap.clone()).unwrap();
+            site
+        });
+        let error = new.validate_cel_update(&old).unwrap_err().to_string();
+        assert!(error.contains("takeover.finalize can't be unset"), "{error}");
+    }
+
+    #[test]
+    fn takeover_cannot_be_removed_while_etcd_could_get_unconverted_data() {
+        for (stage, repository, is_valid) in [
+            ("Etcd", "etcd", true),
+            ("Mixed", "etcd", false),
+            ("ReadyToFinalize", "quorate", false),
+            ("Finalized", "etcd", false),
+            ("Finalized", "quorate", true),
+        ] {
+            let mut new = cluster(&Value::Null, stage);
+            new.spec.image.repository = Some(repository.to_owned());
+            let result = new.validate_cel_update(&cluster(&json!({"from": "etcd"}), stage));
+            assert_eq!(result.is_ok(), is_valid, "{stage}, {repository}: {result:?}");
+        }
     }
 
     #[test]
