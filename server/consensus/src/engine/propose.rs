@@ -110,20 +110,15 @@ impl Proposals {
         self.await_decision(id, Operation::PolicyUpdate, pin!(self.submit_encoded(id, data))).await.map(drop)
     }
 
-    fn check_load(&self) -> Result<(), Error> {
-        if self.engines.current().committed() > self.local.applied.borrow().index + MAX_APPLY_LAG {
-            return Err(Error::Overloaded);
-        }
-        Ok(())
-    }
-
     fn check_size(&self, size: usize) -> Result<(), Error> {
         let limit = self.max_request_bytes;
         if size > limit { Err(Error::TooLarge { size, limit }) } else { Ok(()) }
     }
 
     fn prepare(&self, request: &mut pb::InternalRaftRequest) -> Result<EncodedRequest, Error> {
-        self.check_load()?;
+        if self.engines.current().committed() > self.local.applied.borrow().index + MAX_APPLY_LAG {
+            return Err(Error::Overloaded);
+        }
         let id = self.request_ids.next();
         request.header.get_or_insert_default().id = id;
         let data = Bytes::from(request.encode_to_vec());

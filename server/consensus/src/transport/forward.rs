@@ -40,9 +40,7 @@ impl Forwarder {
     /// Forwards one proposal. Returns `None` if the RPC failed, so that the outcome is unknown.
     pub async fn send(&self, leader: u64, data: Bytes) -> Option<ProposeOutcome> {
         let (decided, decision) = oneshot::channel();
-        if self.queue.send(QueuedProposal { leader, data, decided }).await.is_err() {
-            return None;
-        }
+        self.queue.send(QueuedProposal { leader, data, decided }).await.ok()?;
         decision.await.ok()
     }
 }
@@ -50,13 +48,7 @@ impl Forwarder {
 async fn run(transport: Arc<Transport>, status: watch::Receiver<Status>, mut waiting: mpsc::Receiver<QueuedProposal>) {
     let permits = Arc::new(Semaphore::new(MAX_RPCS_IN_FLIGHT));
     let mut held = None;
-    loop {
-        let Some(first) = (match held.take() {
-            Some(held) => Some(held),
-            None => waiting.recv().await,
-        }) else {
-            return;
-        };
+    while let Some(first) = if held.is_some() { held.take() } else { waiting.recv().await } {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let leader = first.leader;
         let mut bytes = first.data.len();
