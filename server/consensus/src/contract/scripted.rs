@@ -27,7 +27,6 @@ use crate::adapter::Adapter;
 use crate::error::Error;
 use crate::storage::checkpoint::{Snapshot, SnapshotDir};
 use crate::storage::log_store::LogStore;
-use crate::storage::state_machine::StateMachine;
 use crate::testing::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT};
 use crate::types::{self, Peer, TypeConfig as C, Vote};
 

@@ -301,7 +301,6 @@ mod tests {
 
     use super::*;
     use crate::storage::checkpoint::SnapshotMeta;
-    use crate::storage::state_machine::StateMachine;
     use crate::testing::{Fixture, OWN_ID, PEER_ID, TEST_TIMEOUT, transport};
 
     #[test]
