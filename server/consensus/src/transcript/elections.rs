@@ -15,6 +15,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Elections {
     now: Duration,
     term: u64,
+    round_trip: Duration,
     members: BTreeMap<u64, Member>,
     priorities: Priorities,
 }
@@ -54,6 +55,7 @@ impl Scenario for Elections {
                 let vote = types::vote(self.term + 1, number(candidate), false).unwrap();
                 ids.iter().for_each(|id| self.set_vote(number(id), vote));
             }
+            ["round", "trips", "take", time] => self.round_trip = duration(time),
             ["priorities", values @ ..] => self.priorities = priorities(values),
             ["member", winner, "wins"] => {
                 self.term += 1;
@@ -151,6 +153,7 @@ impl Elections {
             since_contact,
             voter_rank: VoterRank::new(id, &members, &self.priorities),
             transfer_elapsed,
+            round_trip: self.round_trip,
         };
         let leader_exited = member.policy.suspected_leader(&view).is_some() && is_leader_dead;
         let ElectionAction { step_down, forget_leader, campaign, pause } =

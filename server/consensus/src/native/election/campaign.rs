@@ -93,13 +93,14 @@ impl Campaigner {
         if transfer.is_none() {
             self.raft.set_election_timer(false);
         }
-        let transfer_elapsed = transfer.map(|transfer| transfer.started.elapsed());
+        let transport = &self.local.transport;
         let view = ElectionState {
             own_id: self.local.identity.member_id,
             vote,
             since_contact,
             voter_rank: self.voter_rank(),
-            transfer_elapsed,
+            transfer_elapsed: transfer.map(|transfer| transfer.started.elapsed()),
+            round_trip: transport.peer_ids().into_iter().map(|id| transport.round_trip(id)).max().unwrap_or_default(),
         };
         if view.is_idle() {
             return Ok(None);
@@ -125,7 +126,7 @@ impl Campaigner {
         if forget_leader {
             let leader = vote.leader_id.voted_for;
             tracing::info!(leader = format!("{leader:x}"), "the leader's process has exited");
-            self.local.transport.activity_log().on_unreachable(leader, "connection refused");
+            transport.activity_log().on_unreachable(leader, "connection refused");
             mark!("raft: follower drops lease of exited leader");
             self.raft.forget_leader(vote).await?;
         }

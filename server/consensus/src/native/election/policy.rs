@@ -39,6 +39,8 @@ pub struct ElectionState {
     pub voter_rank: Option<VoterRank>,
     /// Time since this member started a leadership transfer in the term of `vote`.
     pub transfer_elapsed: Option<Duration>,
+    /// The longest round trip to a peer.
+    pub round_trip: Duration,
 }
 
 impl ElectionState {
@@ -132,9 +134,10 @@ impl ElectionPolicy {
     /// Runs one tick. `leader_exited` is true if the leader returned by [`suspected_leader`](Self::suspected_leader)
     /// has exited.
     pub fn decide(&mut self, view: &ElectionState, leader_exited: bool, random: Jitter) -> ElectionAction {
-        // A leadership transfer that is still pending after 1.5 election timeouts has failed: every follower has had
-        // time to campaign. Step down and campaign again.
-        if view.transfer_elapsed.is_some_and(|transfer_elapsed| transfer_elapsed >= self.election * 3 / 2) {
+        // By then, each follower's timer has fired and its vote request has arrived. An earlier campaign would split
+        // the vote with that follower.
+        let transfer_timeout = self.election * 3 / 2 + 2 * view.round_trip;
+        if view.transfer_elapsed.is_some_and(|transfer_elapsed| transfer_elapsed >= transfer_timeout) {
             let timeout = self.election.mul_f64(1.0 + random);
             self.timer = Some(ElectionTimer { timeout, ..ElectionTimer::new(self.election, false, random) });
             return ElectionAction { step_down: true, pause: self.heartbeat, ..ElectionAction::default() };
