@@ -5223,7 +5223,10 @@ spec:
           rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)
         - fieldPath: .spec.takeover
           message: 'takeover.finalize can''t be unset: the takeover is finalized, and the members can''t return to etcd'
-          rule: '!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || oldSelf.spec.replicas == 1 || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'')'
+          rule: '!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || (oldSelf.spec.replicas == 1 && !(has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.spanning))) || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'')'
+        - fieldPath: .spec.takeover
+          message: takeover can't be removed yet, or etcd could start on Quorate's data. To go back, change only spec.image, and wait for the stage Etcd
+          rule: '!has(oldSelf.spec.takeover) || has(self.spec.takeover) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason != ''Etcd'') || (oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'') && !(has(self.spec.image.repository) && self.spec.image.repository == oldSelf.spec.takeover.from))'
     served: true
     storage: true
     subresources:
