@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn single_member_of_spanning_cluster_cannot_unset_finalize() {
         let bootstrap = json!({"spanning": {"peerUrl": "http://a:2380", "clientUrl": "http://a:2379",
-            "members": ["a"], "static": {"initialCluster": "a=http://a:2380,b=http://b:2380"}}});
+            "members": ["a"], "static": {"initialCluster": "a=http://a:2380,b=http://b:2380", "token": "t"}}});
         let [old, new] = [true, false].map(|finalize| {
             let mut site = cluster(&json!({"from": "etcd", "finalize": finalize}), "Finalized");
             site.spec.replicas = 1;
