@@ -124,6 +124,35 @@ pub fn lose_first_snapshot(world: &mut World) -> Result<(), String> {
     world.finish_script()
 }
 
+/// A follower loses power after it has installed a snapshot, but before its WAL records that. Checks that it restarts
+/// with its data.
+pub fn crash_after_snapshot(world: &mut World) -> Result<(), String> {
+    let (leader, followers) = world.leader_and_followers()?;
+    let [follower, ..] = followers[..] else { return Err("the cluster has too few voters".to_owned()) };
+    kill(world, follower);
+    world.run_for(world.election_timeouts(3))?;
+    world.workload.clients.stop(&mut world.cluster);
+    world.expect_available(leader, "while a follower is down")?;
+    let (purged, id) = (purge_log(world, leader)?, world.machine(follower)?.id);
+    world.cluster.restart(follower)?;
+    world.machine(follower)?.disk.set_fixed_latency(300 * MS);
+    if world.stop_at(|world| has_applied(world, follower, purged).then_some(follower))?.is_none()
+        || components(world, follower)?.wal.durable_index() >= purged
+    {
+        return Err(format!("member {follower} has no snapshot that its WAL lacks"));
+    }
+
+    world.cluster.log_fault(format_args!("member {follower} loses power"));
+    world.cluster.crash(follower, Crash::PowerLoss);
+    world.cluster.heal_disk(follower);
+    world.cluster.restart(follower)?;
+    world.expect_available(follower, "after a power loss that followed its snapshot")?;
+    if world.machine(follower)?.id != id {
+        return Err(format!("member {follower} was replaced, although it has lost no data"));
+    }
+    world.finish_script()
+}
+
 /// Purges the leader's applied entries, and returns the index of the last one.
 fn purge_log(world: &mut World, leader: Id) -> Result<u64, String> {
     let applied = components(world, leader)?.raft.applied();

@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// votes.
 const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 
-const SCRIPTS: [Script; 13] = [
+const SCRIPTS: [Script; 14] = [
     Script::new("wan-faults", Setup::Wan, wan::survive_faults),
     Script::new("leader-priorities", Setup::Wan, priorities::follow_priorities),
     Script::new("transient-storage-outage", Setup::Wan, storage::cluster_wide_outage),
@@ -51,6 +51,7 @@ const SCRIPTS: [Script; 13] = [
     Script::new("failed-checkpoint", Setup::Lan, catch_up::fail_checkpoint),
     Script::new("returning-follower", Setup::Lan, catch_up::return_after_outage),
     Script::new("lost-first-snapshot", Setup::Lan, catch_up::lose_first_snapshot),
+    Script::new("crash-after-snapshot", Setup::Lan, catch_up::crash_after_snapshot),
     Script::new("failed-transfer", Setup::Lan, transfer::regain_leadership),
 ];
 
