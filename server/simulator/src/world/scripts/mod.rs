@@ -12,6 +12,7 @@ mod slow_disks;
 mod steady_writes;
 mod storage;
 mod takeover;
+mod torn_writes;
 mod transfer;
 mod wan;
 
@@ -38,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// votes.
 const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 
-const SCRIPTS: [Script; 14] = [
+const SCRIPTS: [Script; 15] = [
     Script::new("wan-faults", Setup::Wan, wan::survive_faults),
     Script::new("leader-priorities", Setup::Wan, priorities::follow_priorities),
     Script::new("transient-storage-outage", Setup::Wan, storage::cluster_wide_outage),
@@ -52,6 +53,7 @@ const SCRIPTS: [Script; 14] = [
     Script::new("returning-follower", Setup::Lan, catch_up::return_after_outage),
     Script::new("lost-first-snapshot", Setup::Lan, catch_up::lose_first_snapshot),
     Script::new("crash-after-snapshot", Setup::Lan, catch_up::crash_after_snapshot),
+    Script::new("torn-writes", Setup::Lan, torn_writes::lose_power_during_writes),
     Script::new("failed-transfer", Setup::Lan, transfer::regain_leadership),
 ];
 
