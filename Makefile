@@ -17,6 +17,7 @@
 #   make pictures       regenerates the console screenshots in docs/images/
 #   make cargo          runs cargo, for example with ARGS="test -p quorate-consensus"
 #   make fuzz           fuzzes each parser of untrusted input for a minute
+#   make chaos          runs the same random faults on etcd and Quorate for an hour, as root; ARGS=--help has more
 #   make simulate       simulates clusters under fault injection until Ctrl-C; ARGS="--seeds 1000" sets a limit
 #   make simulate-raft  simulates the Raft of mixed clusters with etcd's Raft library, for 10,000 seeds
 #   make mutants        injects bugs into a copy of the server, and reports which ones the simulator catches
@@ -39,7 +40,7 @@ test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kube
 BENCH ?= side-by-side
 
 .PHONY: build pgo images run demo test test-all verify advisories fix compatibility docs pictures cargo
-.PHONY: fuzz simulate simulate-raft mutants release publish bench
+.PHONY: fuzz chaos simulate simulate-raft mutants release publish bench
 
 build:
 	@$(NEED) build
@@ -105,6 +106,12 @@ cargo:
 fuzz mutants:
 	@$(NEED) build
 	@$(XTASK) $@ $(ARGS)
+
+chaos:
+	@$(NEED) e2e
+	@$(XTASK) tools etcd
+	@cargo build --workspace --bin etcd --bin chaos
+	@"$(DEBUG)/chaos" $(ARGS)
 
 simulate:
 	@$(NEED) build

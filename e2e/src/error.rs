@@ -36,6 +36,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the message, followed by those of its sources.
+    pub fn with_causes(&self) -> String {
+        let chain = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
+        chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    }
+
     /// Returns a function for `map_err` that adds a description to an I/O error.
     pub fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Error {
         let what = what.into();

@@ -6,6 +6,7 @@
 //! - [`environment`]: networks, disks and root directories that a test controls.
 //! - [`kubernetes`]: a kube-apiserver, or a whole Kubernetes cluster with nodes.
 //! - [`history`]: checks that a cluster is strictly serializable.
+//! - [`chaos`]: the same random faults on etcd and on Quorate.
 //! - [`transcript`], [`surface`]: compare outputs, flags and metrics with upstream's.
 //! - [`contents`], [`resource_usage`]: changes of a directory; CPU time and memory of a process.
 //!
@@ -14,6 +15,7 @@
 
 pub mod binaries;
 pub mod certs;
+pub mod chaos;
 pub mod client;
 pub mod cluster;
 pub mod contents;

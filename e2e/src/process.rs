@@ -130,7 +130,8 @@ impl Process {
         kill_process(tracer, Signal::TERM).map_err(|errno| Error::Io { what, source: errno.into() })
     }
 
-    fn signal(&self, signal: Signal) -> Result<(), Error> {
+    /// Sends a signal, without waiting for its effect.
+    pub fn signal(&self, signal: Signal) -> Result<(), Error> {
         kill_process(self.pid(), signal)
             .map_err(|errno| Error::Io { what: format!("sending {signal:?} to {}", self.name), source: errno.into() })
     }

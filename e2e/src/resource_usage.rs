@@ -16,6 +16,9 @@ pub struct ResourceUsage {
     pub rss_bytes: u64,
     /// Highest resident memory since the process started.
     pub peak_rss_bytes: u64,
+    /// Current resident memory without mapped files, which the kernel can reclaim.
+    pub anonymous_bytes: u64,
+    pub threads: u64,
 }
 
 impl ResourceUsage {
@@ -26,12 +29,19 @@ impl ResourceUsage {
             std::fs::read_to_string(&path).map_err(Error::io(format!("reading {path}")))
         };
         let (stat, status) = (file("stat")?, file("status")?);
-        match (cpu_seconds(&stat), memory_bytes("VmRSS:", &status), memory_bytes("VmHWM:", &status)) {
-            (Some(cpu_seconds), Some(rss_bytes), Some(peak_rss_bytes)) => {
-                Ok(ResourceUsage { cpu_seconds, rss_bytes, peak_rss_bytes })
-            }
-            _ => Err(Error::Unexpected { what: format!("/proc/{}", pid.as_raw_nonzero()), detail: stat + &status }),
-        }
+        let parse = || {
+            Some(ResourceUsage {
+                cpu_seconds: cpu_seconds(&stat)?,
+                rss_bytes: memory_bytes("VmRSS:", &status)?,
+                peak_rss_bytes: memory_bytes("VmHWM:", &status)?,
+                anonymous_bytes: memory_bytes("RssAnon:", &status)?,
+                threads: status.lines().find_map(|line| line.strip_prefix("Threads:")?.trim().parse().ok())?,
+            })
+        };
+        parse().ok_or_else(|| Error::Unexpected {
+            what: format!("/proc/{}", pid.as_raw_nonzero()),
+            detail: stat + &status,
+        })
     }
 }
 

@@ -86,9 +86,7 @@ fn main() -> ExitCode {
     match measured {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
-            let causes: String = causes.map(|cause| format!(": {cause}")).collect();
-            eprintln!("quorate-bench: {error}{causes}");
+            eprintln!("quorate-bench: {}", error.with_causes());
             ExitCode::FAILURE
         }
     }

@@ -1,7 +1,7 @@
 //! Network fault injection: a TCP proxy in front of a member that adds latency, limits bandwidth, holds data or
 //! simulates a network partition.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,7 +32,8 @@ pub struct Link {
 
 #[derive(Debug, Default)]
 struct State {
-    delay_ms: AtomicU64,
+    /// The one-way latency, and the only source address that it applies to, if any.
+    delay: Mutex<(Duration, Option<IpAddr>)>,
     /// 0 means no limit.
     bytes_per_second: AtomicU64,
     is_cut: AtomicBool,
@@ -55,8 +56,9 @@ impl State {
         self.is_cut.load(Ordering::Relaxed) || dialer.is_some_and(|id| self.cut_dialers.lock().contains(id))
     }
 
-    fn delay(&self) -> Duration {
-        Duration::from_millis(self.delay_ms.load(Ordering::Relaxed))
+    fn delay(&self, source: SocketAddr) -> Duration {
+        let (delay, only) = *self.delay.lock();
+        if only.is_none_or(|only| only == source.ip()) { delay } else { Duration::ZERO }
     }
 }
 
@@ -72,7 +74,12 @@ impl Link {
 
     /// Sets the one-way latency for subsequent data, in both directions.
     pub fn delay(&self, by: Duration) {
-        self.state.delay_ms.store(by.as_millis() as u64, Ordering::Relaxed);
+        *self.state.delay.lock() = (by, None);
+    }
+
+    /// Like [`Link::delay`], but only for connections from this address.
+    pub fn delay_from(&self, source: IpAddr, by: Duration) {
+        *self.state.delay.lock() = (by, Some(source));
     }
 
     /// Limits the bandwidth of each connection in each direction. `None` removes the limit.
@@ -110,6 +117,10 @@ impl Link {
         self.state.forwarded_bytes.load(Ordering::Relaxed)
     }
 
+    pub fn address(&self) -> SocketAddr {
+        self.port.address()
+    }
+
     /// Returns the URL at which the link accepts connections.
     pub fn url(&self) -> String {
         self.port.url()
@@ -132,15 +143,15 @@ async fn accept(listener: TcpListener, target: SocketAddr, state: Arc<State>) {
 }
 
 async fn forward(near: TcpStream, target: SocketAddr, state: Arc<State>) {
+    let (Ok(source), Ok(destination)) = (near.peer_addr(), near.local_addr()) else { return };
     // On a real network, TCP's handshake takes a round trip before any data is sent.
-    tokio::time::sleep(2 * state.delay()).await;
+    tokio::time::sleep(2 * state.delay(source)).await;
     // If the member doesn't listen yet, the client must connect again.
     let Ok(far) = TcpStream::connect(target).await else { return };
     // Nagle's algorithm would add up to 40 ms to the delay.
     if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
         return;
     }
-    let (Ok(source), Ok(destination)) = (near.peer_addr(), near.local_addr()) else { return };
     let [requests, responses] =
         state.held.each_ref().map(|held| Hold { held: held.subscribe(), source, destination, not_opened_by: None });
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
@@ -186,11 +197,12 @@ impl Hold {
 
 async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, hold: Hold, state: &State, dialer: &OnceLock<u64>) {
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
+    let source = hold.source;
     let writer = deliver(receiver, to, hold);
     let reader = async move {
         let mut chunk = vec![0; CHUNK_BYTES];
         while let Ok(length @ 1..) = from.read(&mut chunk).await {
-            let due = Instant::now() + state.delay();
+            let due = Instant::now() + state.delay(source);
             if let Some(id) = rafthttp_sender(&chunk[..length]) {
                 dialer.get_or_init(|| id);
             }

@@ -1,11 +1,12 @@
-//! Networks, disks, memory limits and root directories that a test controls.
+//! Networks, disks, resource limits and root directories that a test controls.
 
+pub mod cgroup;
 pub mod chroot;
 pub mod debian;
 pub mod disk;
+pub mod dns;
 pub mod link;
 pub mod machines;
-pub mod memory_limit;
 pub(crate) mod namespace;
 pub mod network;
 pub mod volume;

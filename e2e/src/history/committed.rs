@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use etcd_client::{Client, EventType, GetOptions, WatchOptions};
+use serde::Deserialize;
 
 use super::operation::Version;
 use crate::Error;
@@ -12,7 +13,7 @@ use crate::Error;
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Change of a key at a revision.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Event {
     pub revision: i64,
     pub key: String,

@@ -1,7 +1,9 @@
 //! A client's call and its outcome.
 
+use serde::Deserialize;
+
 /// Request of a client. Every value in a history is unique, so a value identifies its write.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub enum Call {
     Put {
         key: String,
@@ -24,14 +26,14 @@ pub enum Call {
 }
 
 /// Value of a key as a read returned it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Version {
     pub value: String,
     pub mod_revision: i64,
 }
 
 /// Result of a call. Every known result has the revision from the header of the response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub enum Outcome {
     /// A put, or a `PutIf` whose condition was true.
     Written { revision: i64 },
@@ -59,7 +61,7 @@ impl Outcome {
 }
 
 /// A call with its start and end, in nanoseconds since the start of the history on a monotonic clock.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Operation {
     pub client: usize,
     pub call: Call,

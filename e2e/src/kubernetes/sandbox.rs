@@ -13,7 +13,7 @@ use crate::wait::{self, Check};
 
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(20);
 /// Search path with the directories of system binaries, which not every user's `PATH` contains.
-pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// Settings that save CPU time in Go binaries: fewer garbage collections, and no threads that spin in search of work.
 const GO_SETTINGS: [(&str, &str); 2] = [("GOGC", "400"), ("GOMAXPROCS", "1")];
@@ -194,7 +194,7 @@ impl Drop for Sandbox {
 
 /// Returns whether the host uses cgroup v2. Under v1, `/sys/fs/cgroup` has no `cgroup.procs` file, only a mount for
 /// each controller.
-fn has_cgroup_v2() -> bool {
+pub(crate) fn has_cgroup_v2() -> bool {
     Path::new(CGROUP_ROOT).join("cgroup.procs").exists()
 }
 

@@ -61,6 +61,8 @@ const GROUPS: [Group; 14] = [
             ("etcd", "go.etcd.io/etcd/server/v3"),
             ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
             ("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
+            // Our clients for chaos trials.
+            ("workload", "quorate.test/tools/etcd/workload"),
         ],
     },
     Group {

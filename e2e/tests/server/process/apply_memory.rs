@@ -9,7 +9,7 @@ use etcd_client::{
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::environment::memory_limit::MemoryLimit;
+use quorate_e2e::environment::cgroup::Cgroup;
 use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 use quorate_proto::etcdserverpb::RangeRequest;
@@ -176,9 +176,9 @@ async fn check_large_reads(cluster: &Cluster) {
 #[ignore = "needs root"]
 async fn member_survives_read_and_watched_deletion_that_exceed_its_memory_limit() {
     const DELETED_AT: i64 = 612;
-    let limit = MemoryLimit::new(512 << 20).unwrap();
+    let cgroup = Cgroup::new().unwrap();
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-    limit.apply(cluster.member(0));
+    cgroup.limit_memory(cluster.member(0), 512 << 20).unwrap();
     cluster.launch_all().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     for key in 0..600 {

@@ -1,5 +1,5 @@
-//! A cluster whose members run on separate simulated machines. Packets between two machines can be lost, and a disk can
-//! be slow.
+//! A cluster whose members run on separate simulated machines. Each machine has an address for clients, and one for
+//! peers, to which the faults in [`network`] apply.
 //!
 //! ```text
 //! this thread ── bridge ─┬─ member 0
@@ -7,34 +7,41 @@
 //!                        └─ member 2
 //! ```
 
-use std::ffi::OsStr;
+mod network;
+
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Pid;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
+use tokio::sync::mpsc;
 
 use crate::Error;
 use crate::binaries::Flavour;
 use crate::client::health;
 use crate::environment::disk::Disk;
+use crate::environment::link::Link;
 use crate::kubernetes::sandbox::{Sandbox, SandboxKind};
 use crate::member::connect;
 use crate::process::Process;
 use crate::wait::{self, Check};
 
+/// The address of the bridge. The machines send DNS queries to it.
+pub const NAME_SERVER: Ipv4Addr = Ipv4Addr::new(10, 201, 0, 1);
 const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
+pub const PEER_PORT: u16 = 2380;
 /// Timeout for the members to be healthy and to have a leader.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const BRIDGE: &str = "ip link set lo up
 ip link add members type bridge
 ip address add 10.201.0.1/24 dev members
 ip link set members up";
+const MACHINE: &str = r#"ip link set lo up; mount --bind "$1" /etc/resolv.conf"#;
 
 /// Simulated machines and their members. Dropping this value kills the members, then their machines, and removes the
 /// directory.
@@ -52,6 +59,9 @@ struct Machine {
     /// Declared before the sandbox that it runs in, because fields are dropped in order.
     member: Option<Member>,
     sandbox: Sandbox,
+    peer_address: Ipv4Addr,
+    /// The proxy in front of the peer port. Its thread exits when the receiver is dropped.
+    proxy: Option<(Link, mpsc::Receiver<Result<Link, Error>>)>,
 }
 
 /// A running member.
@@ -73,19 +83,24 @@ impl Machines {
         let log = dir.path().join("machines.log");
         let bridge = Sandbox::start::<&str>("the machines' bridge", SandboxKind::Network, &log, BRIDGE, &[]).await?;
         enter(bridge.pid())?;
+        let resolver = dir.path().join("resolv.conf");
+        std::fs::write(&resolver, format!("nameserver {NAME_SERVER}\n")).map_err(Error::io("writing resolv.conf"))?;
         let mut machines = Vec::new();
         for at in 0..size {
             let log = dir.path().join(format!("machine{at}.log"));
             let name = format!("the machine of m{at}");
-            let sandbox = Sandbox::start::<&str>(&name, SandboxKind::Network, &log, "ip link set lo up", &[]).await?;
+            let sandbox = Sandbox::start(&name, SandboxKind::Network, &log, MACHINE, &[&resolver]).await?;
             let add_veth = format!(
                 "ip link add machine{at} type veth peer name eth0 netns {}; ip link set machine{at} master members up",
                 sandbox.pid().as_raw_nonzero()
             );
-            run(bridge.command("sh"), ["-ec", &add_veth]).await?;
-            let add_address = format!("ip address add {}/24 dev eth0; ip link set eth0 up", address(at));
-            run(sandbox.command("sh"), ["-ec", &add_address]).await?;
-            machines.push(Machine { member: None, sandbox });
+            run(&bridge, &add_veth).await?;
+            let (client, peer_address) = (client_address(at).ip(), Ipv4Addr::new(10, 201, 1, 10 + at as u8));
+            let add_addresses = format!(
+                "ip address add {client}/24 dev eth0; ip address add {peer_address}/24 dev eth0; ip link set eth0 up"
+            );
+            run(&sandbox, &add_addresses).await?;
+            machines.push(Machine { member: None, sandbox, peer_address, proxy: None });
         }
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         Ok(Machines { machines, flavour, flags, _bridge: bridge, dir })
@@ -93,14 +108,19 @@ impl Machines {
 
     /// Starts or restarts a member, without fsync latency.
     pub fn launch(&mut self, at: usize) -> Result<(), Error> {
-        let mut command = self.machines[at].sandbox.command(self.flavour.etcd()?);
+        self.start(at, self.command(at, &self.flavour.etcd()?))
+    }
+
+    /// Returns the command that starts a member. Flags that the caller adds override the earlier ones.
+    pub fn command(&self, at: usize, binary: &Path) -> Command {
+        let mut command = self.machines[at].sandbox.command(binary);
         // Servers under test choose their own number of threads.
         command.env_remove("GOMAXPROCS");
         let name = format!("m{at}");
         let [client, peer] =
-            [client_address(at), SocketAddr::from((address(at), PEER_PORT))].map(|at| format!("http://{at}"));
+            [client_address(at), SocketAddr::from((self.peer_address(at), PEER_PORT))].map(|at| format!("http://{at}"));
         let all: Vec<String> =
-            (0..self.machines.len()).map(|at| format!("m{at}=http://{}:{PEER_PORT}", address(at))).collect();
+            (0..self.machines.len()).map(|at| format!("m{at}=http://{}:{PEER_PORT}", self.peer_address(at))).collect();
         command
             .args(["--name", &name, "--initial-cluster", &all.join(",")])
             .arg("--data-dir")
@@ -109,9 +129,13 @@ impl Machines {
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--log-outputs", "stderr"])
             .args(&self.flags);
-        let log = self.dir.path().join(format!("{name}.log"));
+        command
+    }
+
+    /// Starts a member with the result of [`Machines::command`].
+    pub fn start(&mut self, at: usize, mut command: Command) -> Result<(), Error> {
         let disk = Disk::attach(&mut command)?;
-        let process = Process::start(&format!("{} {name}", self.flavour), command, &log)?;
+        let process = Process::start(&format!("m{at}"), command, &self.log_file(at))?;
         self.machines[at].member = Some(Member { process, disk });
         Ok(())
     }
@@ -163,6 +187,20 @@ impl Machines {
         self.machines[at].member.as_ref()
     }
 
+    pub fn member_mut(&mut self, at: usize) -> Option<&mut Member> {
+        self.machines[at].member.as_mut()
+    }
+
+    /// Returns the directory that is removed with the machines.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Returns the file with the output of all starts of a member.
+    pub fn log_file(&self, at: usize) -> PathBuf {
+        self.dir().join(format!("m{at}.log"))
+    }
+
     /// Kills the member with SIGKILL and waits until it has exited.
     pub async fn kill(&mut self, at: usize) -> Result<(), Error> {
         let Some(member) = self.machines[at].member.take() else { return Ok(()) };
@@ -173,21 +211,10 @@ impl Machines {
             detail: error.to_string(),
         })?
     }
-
-    /// Drops all later packets from machine `from` to machine `to`.
-    pub async fn drop_packets(&self, from: usize, to: usize) -> Result<(), Error> {
-        let source = address(from).to_string();
-        run(self.machines[to].sandbox.command("iptables"), ["--append", "INPUT", "--source", &source, "--jump", "DROP"])
-            .await
-    }
 }
 
-fn address(at: usize) -> Ipv4Addr {
-    Ipv4Addr::new(10, 201, 0, 10 + at as u8)
-}
-
-fn client_address(at: usize) -> SocketAddr {
-    SocketAddr::from((address(at), CLIENT_PORT))
+pub fn client_address(at: usize) -> SocketAddr {
+    SocketAddr::from(([10, 201, 0, 10 + at as u8], CLIENT_PORT))
 }
 
 /// Returns a member's id, and the id of the leader that it knows. The second id is 0 if it knows no leader.
@@ -204,9 +231,10 @@ fn enter(process: Pid) -> Result<(), Error> {
         .map_err(|errno| Error::Io { what: format!("entering {path}"), source: errno.into() })
 }
 
-/// Runs a short command, which must succeed. Other tasks of this thread continue meanwhile.
-async fn run<A: AsRef<OsStr>>(mut command: Command, arguments: impl IntoIterator<Item = A>) -> Result<(), Error> {
-    command.args(arguments);
+/// Runs a short shell script, which must succeed. Other tasks of this thread continue meanwhile.
+async fn run(sandbox: &Sandbox, script: &str) -> Result<(), Error> {
+    let mut command = sandbox.command("sh");
+    command.args(["-ec", script]);
     let what = format!("{command:?}");
     let output =
         tokio::process::Command::from(command).kill_on_drop(true).output().await.map_err(Error::io(what.clone()))?;

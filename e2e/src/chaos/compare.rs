@@ -1,0 +1,155 @@
+//! Decides where the server under test did worse than etcd. The margins exceed what two runs of etcd usually differ by.
+
+use std::collections::BTreeMap;
+
+use super::report::{Report, Resource, Stage, StageReport};
+use super::trial::Event;
+
+/// Each symptom with its figures.
+pub type Differences = BTreeMap<Symptom, String>;
+
+/// The most severe ones come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Symptom {
+    Violation,
+    Unavailable(Stage),
+    Elections(Stage),
+    FailedCommand(Stage),
+    Usage(Resource),
+    Metric(&'static str),
+}
+
+impl Symptom {
+    /// Returns the event without which the symptom can't show.
+    pub(super) fn event(self) -> Option<Event> {
+        let (Self::Unavailable(stage) | Self::Elections(stage) | Self::FailedCommand(stage)) = self else {
+            return None;
+        };
+        if let Stage::During(event) | Stage::After(event) = stage { Some(event) } else { None }
+    }
+}
+
+/// Metrics, and the factor by which a member's value may differ from etcd's. With an infinite factor, it only must not
+/// be 0: the stages of two runs differ in length, and so do the counts.
+const METRICS: [(&str, f64); 16] = [
+    ("etcd_server_has_leader", 1.0),
+    ("etcd_server_quota_backend_bytes", 1.0),
+    ("etcd_network_active_peers", 1.0),
+    ("etcd_network_peer_round_trip_time_seconds_count", f64::INFINITY),
+    ("etcd_network_peer_sent_bytes_total", f64::INFINITY),
+    ("etcd_network_peer_received_bytes_total", f64::INFINITY),
+    ("etcd_network_client_grpc_sent_bytes_total", f64::INFINITY),
+    ("etcd_network_client_grpc_received_bytes_total", f64::INFINITY),
+    ("etcd_server_proposals_committed_total", 20.0),
+    ("etcd_server_proposals_applied_total", 20.0),
+    ("etcd_disk_wal_fsync_duration_seconds_count", f64::INFINITY),
+    ("etcd_disk_backend_commit_duration_seconds_count", f64::INFINITY),
+    ("etcd_mvcc_put_total", f64::INFINITY),
+    ("etcd_mvcc_range_total", f64::INFINITY),
+    ("etcd_debugging_mvcc_watcher_total", f64::INFINITY),
+    ("etcd_debugging_mvcc_slow_watcher_total", f64::INFINITY),
+];
+
+pub fn compare(etcd: &Report, ours: &Report) -> Differences {
+    let mut found = Differences::new();
+    found.extend(ours.violations.first().map(|violation| (Symptom::Violation, violation.clone())));
+    for (&stage, failure) in &ours.failures {
+        if etcd.failures.is_empty() {
+            found.insert(Symptom::FailedCommand(stage), format!("{stage}: {failure}"));
+        }
+    }
+    for (&stage, own) in &ours.stages {
+        // If etcd refused a command, it was spared the command's effects.
+        let Some(control) = etcd.stages.get(&stage).filter(|_| !etcd.failures.contains_key(&stage)) else { continue };
+        found.extend(
+            unavailability(control, own).map(|figures| (Symptom::Unavailable(stage), format!("{stage}: {figures}"))),
+        );
+        if own.elections > 2 * control.elections + 2 {
+            let figures = format!("{stage}: {} elections; etcd {}", own.elections, control.elections);
+            found.insert(Symptom::Elections(stage), figures);
+        }
+    }
+    for (&resource, &own) in &ours.peaks {
+        if let Some(control) = etcd.peaks.get(&resource).filter(|&&control| own > allowance(resource, control)) {
+            found.insert(Symptom::Usage(resource), format!("a member has {own} {resource}; etcd {control}"));
+        }
+    }
+    // After a failed command, the clusters may have different members.
+    if etcd.failures.is_empty() && ours.failures.is_empty() {
+        found.extend(METRICS.iter().filter_map(|&(name, factor)| wrong_metric(etcd, ours, name, factor)));
+    }
+    found
+}
+
+fn unavailability(etcd: &StageReport, ours: &StageReport) -> Option<String> {
+    ours.probes.iter().rev().find_map(|(probe, own)| {
+        let control = etcd.probes.get(probe).filter(|control| control.is_served)?;
+        let is_longer = own.outage_seconds > 1.5 * control.outage_seconds + 3.0;
+        let fails_more = own.failed > control.failed + 0.2
+            && own.failed * ours.seconds() > 1.5 * control.failed * etcd.seconds() + 2.0;
+        let [figures, control] = [own, control]
+            .map(|side| format!("an outage of {:.1} s, {:.0} % failed", side.outage_seconds, side.failed * 100.0));
+        (is_longer || fails_more).then(|| format!("{probe}: {figures}; etcd: {control}. {}", own.last_error))
+    })
+}
+
+fn allowance(resource: Resource, etcd: u64) -> u64 {
+    match resource {
+        Resource::Exits => 2 * etcd,
+        Resource::Threads => 2 * etcd + 24,
+        Resource::MemoryMib | Resource::DiskMib => 2 * etcd + 128,
+        Resource::LogLines => 3 * etcd + 100,
+    }
+}
+
+fn wrong_metric(etcd: &Report, ours: &Report, name: &'static str, factor: f64) -> Option<(Symptom, String)> {
+    ours.metrics.iter().find_map(|(at, metrics)| {
+        let (own, control) = (sum(metrics, name), sum(etcd.metrics.get(at)?, name));
+        let is_wrong = control > 0.0 && (own == 0.0 || own > control * factor || control > own * factor);
+        is_wrong.then(|| (Symptom::Metric(name), format!("{name} of m{at} is {own}; etcd {control}")))
+    })
+}
+
+/// Adds up a metric over all labels.
+fn sum(metrics: &str, name: &str) -> f64 {
+    let series = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+    series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).fold(0.0, |sum, value| sum + value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::clients::Probe;
+    use crate::chaos::report::Availability;
+
+    fn report(outage_seconds: f64, failed: f64, is_served: bool) -> Report {
+        let probe = Probe { target: "all".into(), name: "writes".into() };
+        let availability = Availability { outage_seconds, failed, is_served, last_error: String::new() };
+        let stage = StageReport { span: 0.0..10.0, elections: 1, probes: [(probe, availability)].into() };
+        Report { stages: [(Stage::Conditions, stage)].into(), ..Report::default() }
+    }
+
+    fn symptoms(etcd: &Report, ours: &Report) -> Vec<Symptom> {
+        compare(etcd, ours).into_keys().collect()
+    }
+
+    #[test]
+    fn outages_and_errors_count_only_where_etcd_serves() {
+        for worse in [report(10.0, 0.0, false), report(0.5, 0.33, true)] {
+            assert_eq!(symptoms(&report(1.0, 0.0, true), &worse), [Symptom::Unavailable(Stage::Conditions)]);
+            assert_eq!(symptoms(&report(1.0, 0.0, false), &worse), []);
+        }
+        assert_eq!(symptoms(&report(1.0, 0.1, true), &report(2.0, 0.2, true)), []);
+    }
+
+    #[test]
+    fn metric_is_summed_over_its_labels() {
+        let name = "etcd_network_active_peers";
+        let [etcd, ours] = [1, 0].map(|value| Report {
+            metrics: [(0, format!("{name}{{Remote=\"a\"}} 1\n{name}{{Remote=\"b\"}} {value}\n"))].into(),
+            ..Report::default()
+        });
+        assert_eq!(symptoms(&etcd, &ours), [Symptom::Metric(name)]);
+        assert_eq!(symptoms(&etcd, &etcd), []);
+    }
+}

@@ -1,0 +1,58 @@
+//! Checks what must hold under any fault.
+
+use std::collections::BTreeMap;
+
+use super::clients::{Delivery, Results};
+use super::cluster::Cluster;
+use crate::Error;
+use crate::history::{self, Committed, HistoryStats};
+
+/// Checks that the operations are strictly serializable, and that all watches agree.
+pub fn check_history(results: &Results) -> Result<HistoryStats, String> {
+    history::check(&results.operations, &merge(&results.deliveries)?).map_err(|violation| violation.to_string())
+}
+
+/// Returns the events of all watches, unless one has skipped, repeated or changed an event.
+fn merge(deliveries: &[Delivery]) -> Result<Committed, String> {
+    let events: BTreeMap<_, _> = deliveries.iter().map(|delivery| (delivery.event.revision, &delivery.event)).collect();
+    for Delivery { target, after, event } in deliveries {
+        let expected = events.range(after + 1..).next().map(|(_, event)| *event);
+        if expected != Some(event) {
+            return Err(format!("after revision {after}, the watch through {target} got {event:?}, not {expected:?}"));
+        }
+    }
+    let revision = events.keys().last().copied().unwrap_or(0);
+    Ok(Committed { events: events.into_values().cloned().collect(), revision })
+}
+
+/// Returns the voters' hashes at a revision if they differ.
+pub async fn differing_hashes(cluster: &mut Cluster, revision: i64) -> Result<Option<String>, Error> {
+    let line = format!("endpoint hashkv --rev={revision}");
+    let output = cluster.retry("hashkv", async |cluster| cluster.etcdctl(&line).await).await?;
+    let hashes: Vec<_> = output.lines().map(|line| line.split(", ").nth(1)).collect();
+    Ok(hashes.iter().any(|hash| *hash != hashes[0]).then(|| format!("the members' data differs: {output}")))
+}
+
+/// Returns the first failed assertion in a member's log.
+pub fn panic(log: &str) -> Option<String> {
+    Some(log[log.find("panicked at")?..].lines().take(2).collect::<Vec<_>>().join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::Event;
+
+    fn delivery(after: i64, revision: i64, key: &str) -> Delivery {
+        Delivery { target: "m0".into(), after, event: Event { revision, key: key.into(), value: None } }
+    }
+
+    #[test]
+    fn watch_may_miss_only_compacted_events() {
+        let merged = |other| merge(&[delivery(0, 2, "a"), delivery(2, 5, "b"), other]);
+        assert_eq!(merged(delivery(3, 5, "b")).unwrap().events.len(), 2);
+        for skipped_repeated_or_changed in [delivery(0, 5, "b"), delivery(5, 5, "b"), delivery(2, 5, "c")] {
+            assert!(merged(skipped_repeated_or_changed).is_err());
+        }
+    }
+}

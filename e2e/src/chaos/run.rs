@@ -1,0 +1,197 @@
+//! Runs a trial on one server, stage by stage.
+
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+use time::OffsetDateTime;
+
+use super::clients::{Clients, Sample};
+use super::cluster::{Cluster, LEADER};
+use super::report::{Report, Resource, Stage, StageReport};
+use super::trial::{Condition, Event, Trial, Workload};
+use super::{conditions, events, guarantees};
+use crate::Error;
+use crate::resource_usage::ResourceUsage;
+
+/// The least duration of a stage. It exceeds the clients' timeout, and the idle timeout of [`Condition::IdleDrops`].
+const STAGE_SECONDS: f64 = 8.0;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs the trial, and leaves this thread in its network namespace. A stage ends when clients are served, or after
+/// `timeout`. Returns an error only if the harness fails.
+pub async fn run(trial: &Trial, server: &Path, timeout: Duration) -> Result<Report, Error> {
+    let mut cluster = Cluster::prepare(trial, server).await?;
+    let mut report = Report::default();
+    match set_up(&mut cluster).await {
+        Ok(clients) => {
+            cluster.timeout = timeout;
+            Run { cluster: &mut cluster, report: &mut report, clients, stages: Vec::new() }.complete().await?;
+        }
+        Err(error) => drop(report.failures.insert(Stage::SetUp, error.with_causes())),
+    }
+    for (at, log) in logs(&cluster).enumerate() {
+        report.violations.extend(guarantees::panic(&log).map(|panic| format!("m{at} {panic}")));
+        report.logs.insert(format!("m{at}.log"), log);
+    }
+    Ok(report)
+}
+
+async fn set_up(cluster: &mut Cluster) -> Result<Clients, Error> {
+    cluster.bootstrap().await?;
+    let clients = Clients::connect(cluster).await?;
+    cluster.transfer_leadership(LEADER).await?;
+    // etcd's peers need this long to open their last connections, which some conditions would prevent.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    Ok(clients)
+}
+
+struct Run<'a> {
+    cluster: &'a mut Cluster,
+    report: &'a mut Report,
+    clients: Clients,
+    stages: Vec<Observed>,
+}
+
+struct Observed {
+    stage: Stage,
+    span: Range<f64>,
+    /// The members whose clients count.
+    members: Vec<usize>,
+}
+
+impl Run<'_> {
+    async fn complete(mut self) -> Result<(), Error> {
+        let trial = self.cluster.trial.clone();
+        let earlier_lines: Vec<usize> = logs(self.cluster).map(|log| log.lines().count()).collect();
+        conditions::set_all(self.cluster, true).await?;
+        if trial.has(Workload::Idle) {
+            tokio::time::sleep(Duration::from_secs_f64(STAGE_SECONDS)).await;
+            self.clients.start().await?;
+        } else {
+            self.clients.start().await?;
+            self.stage(Stage::Conditions, async |_, _| Ok(())).await?;
+        }
+        for event in trial.events() {
+            self.stage(Stage::During(event), async |cluster, clients| events::begin(event, cluster, clients).await)
+                .await?;
+            if let Some(victim) = event.victim() {
+                self.stage(Stage::After(event), async |cluster, _| events::end(event, victim, cluster).await).await?;
+            }
+            // An administrator wouldn't go on, with a member missing for example.
+            if !self.report.failures.is_empty() {
+                break;
+            }
+        }
+        self.stage(Stage::Recovery, async |cluster, clients| {
+            conditions::set_all(cluster, false).await?;
+            if trial.has(Event::ExceedQuota) { events::reclaim_space(cluster, clients).await } else { Ok(()) }
+        })
+        .await?;
+        let lines = logs(self.cluster).zip(earlier_lines).map(|(log, earlier)| log.lines().count() - earlier);
+        self.report.peaks.insert(Resource::LogLines, lines.max().unwrap_or(0) as u64);
+        self.check().await;
+        Ok(())
+    }
+
+    /// Acts, and then observes the cluster until it serves.
+    async fn stage(
+        &mut self,
+        stage: Stage,
+        act: impl AsyncFnOnce(&mut Cluster, &Clients) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let start = self.clients.now();
+        match act(self.cluster, &self.clients).await {
+            Err(error @ Error::Timeout { .. }) => drop(self.report.failures.insert(stage, error.to_string())),
+            acted => acted?,
+        }
+        let (acted, members) = (self.clients.now(), self.cluster.measured());
+        // An idle workload's probes are unknown until their first requests have returned.
+        let is_short = matches!(stage, Stage::After(_) | Stage::Recovery) && !self.stages.is_empty();
+        let earliest = (acted + 2.0).max(if is_short { start } else { start + STAGE_SECONDS });
+        let latest = (acted + STAGE_SECONDS).max(start + self.cluster.timeout.as_secs_f64());
+        let mut observed = Observed { stage, span: acted..acted, members };
+        while observed.span.end < earliest || observed.span.end < latest && !self.is_served(&observed) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.cluster.supervise()?;
+            self.record_peaks()?;
+            observed.span.end = self.clients.now();
+        }
+        observed.span.start = start;
+        self.stages.push(observed);
+        Ok(())
+    }
+
+    /// The client with all endpoints isn't awaited, because it keeps using members that can't serve.
+    fn is_served(&self, observed: &Observed) -> bool {
+        let stage = observed.report(&self.cluster.trial, &self.clients.results().samples);
+        stage.probes.iter().all(|(probe, availability)| probe.target == "all" || availability.is_served)
+    }
+
+    fn record_peaks(&mut self) -> Result<(), Error> {
+        for (at, member) in self.cluster.members.iter().enumerate() {
+            let running = self.cluster.machines.member(at);
+            let usage =
+                running.and_then(|running| ResourceUsage::from_pid(running.process.pid()).ok()).unwrap_or_default();
+            let volumes = member.wal_volume.iter().chain([&member.data_volume]);
+            let disk_bytes = volumes.map(|volume| volume.used_bytes()).sum::<Result<u64, _>>()?;
+            for (resource, used) in [
+                (Resource::Exits, member.exits),
+                (Resource::Threads, usage.threads),
+                (Resource::MemoryMib, usage.anonymous_bytes >> 20),
+                (Resource::DiskMib, disk_bytes >> 20),
+            ] {
+                let peak = self.report.peaks.entry(resource).or_default();
+                *peak = used.max(*peak);
+            }
+        }
+        Ok(())
+    }
+
+    async fn check(self) {
+        let Self { cluster, report, clients, stages } = self;
+        for at in cluster.measured() {
+            report.metrics.extend(cluster.metrics(at).await.map(|metrics| (at, metrics)));
+        }
+        let connected = OffsetDateTime::now_utc() - Duration::from_secs_f64(clients.now());
+        let (mut results, mut failure) = clients.finish().await;
+        report.violations.append(&mut results.violations);
+        if failure.is_none() {
+            match guarantees::check_history(&results) {
+                Ok(history) => report.history = history,
+                Err(violation) => report.violations.push(violation),
+            }
+            match guarantees::differing_hashes(cluster, results.watched_revision()).await {
+                Ok(violation) => report.violations.extend(violation),
+                Err(error) => failure = Some(error.to_string()),
+            }
+        }
+        report.failures.extend(failure.map(|failure| (Stage::Checks, failure)));
+        report
+            .stages
+            .extend(stages.iter().map(|observed| (observed.stage, observed.report(&cluster.trial, &results.samples))));
+        let lines = results.samples.iter().map(|Sample { probe, sent, returned, error, term }| {
+            format!("{sent:.2} to {returned:.2} s, term {term}, {probe}: {}\n", error.as_deref().unwrap_or("ok"))
+        });
+        report.logs.insert("clients.log".into(), format!("0 s is {connected}\n{}", lines.collect::<String>()));
+    }
+}
+
+impl Observed {
+    fn report(&self, trial: &Trial, samples: &[Sample]) -> StageReport {
+        let targets: Vec<String> = self.members.iter().map(|at| format!("m{at}")).chain(["all".to_owned()]).collect();
+        let mut samples: Vec<Sample> =
+            samples.iter().filter(|sample| targets.contains(&sample.probe.target)).cloned().collect();
+        // Quorate refuses puts on nearly full disks, by design: it keeps the space for deletes and compactions.
+        if trial.has(Condition::NearlyFullDisks) && self.stage != Stage::Recovery {
+            samples.retain(|sample| sample.probe.name != "watch");
+            samples.iter_mut().for_each(|sample| drop(sample.error.take_if(|error| error.contains(events::NO_SPACE))));
+        }
+        StageReport::new(self.span.clone(), &samples)
+    }
+}
+
+fn logs(cluster: &Cluster) -> impl Iterator<Item = String> {
+    let read = |at| std::fs::read(cluster.machines.log_file(at)).unwrap_or_default();
+    (0..cluster.members.len()).map(move |at| String::from_utf8_lossy(&read(at)).into_owned())
+}

@@ -1,0 +1,213 @@
+//! Runs new trials until a deadline. A difference becomes a finding if it repeats, and its trial is then reduced.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::compare::{Differences, Symptom};
+use super::generator::{self, Generator, Pair};
+use super::side_by_side::SideBySide;
+use super::trial::{Trial, Word};
+
+/// How often a difference must show again.
+const REPEATS: usize = 3;
+/// After this many failures of the harness, the host is unlikely to support it.
+const MAX_ERRORS: usize = 5;
+
+pub struct Search<'a> {
+    sides: &'a SideBySide,
+    started: Instant,
+    duration: Duration,
+    state: Mutex<State>,
+}
+
+struct State {
+    generator: Generator,
+    covered: BTreeSet<Pair>,
+    trials: usize,
+    errors: usize,
+    /// Differences that wait to be repeated.
+    suspects: Vec<Finding>,
+    /// The symptoms that are being repeated or reduced. Their findings may explain waiting suspects.
+    examined: BTreeSet<Symptom>,
+    findings: Vec<Finding>,
+}
+
+struct Finding {
+    trial: Trial,
+    differences: Differences,
+}
+
+impl<'a> Search<'a> {
+    pub fn new(sides: &'a SideBySide, seed: u64, duration: Duration) -> Self {
+        Self { sides, started: Instant::now(), duration, state: Mutex::new(State::new(seed)) }
+    }
+
+    /// Runs `jobs` trials at a time, and prints the results. Returns the numbers of findings and of harness failures.
+    pub fn run(self, jobs: usize) -> (usize, usize) {
+        std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(|| self.work()))));
+        let State { covered, trials, errors, findings, .. } = &*self.state.lock();
+        findings.iter().for_each(|finding| println!("\n{}", self.describe(finding)));
+        let pairs = format!("{} of {} pairs of condition and event", covered.len(), generator::all_pairs().count());
+        println!("\n{trials} trials, {pairs}, {} findings, {errors} failures of the harness", findings.len());
+        (findings.len(), *errors)
+    }
+
+    fn work(&self) {
+        while !*self.sides.interrupted.borrow() && self.state.lock().errors < MAX_ERRORS {
+            let suspect = self.state.lock().take_suspect();
+            match suspect {
+                Some((symptom, suspect)) => {
+                    self.examine(symptom, suspect);
+                    self.state.lock().examined.remove(&symptom);
+                }
+                None if self.has_time() => self.explore(),
+                None => return,
+            }
+        }
+    }
+
+    fn explore(&self) {
+        let trial = self.state.lock().generator.trial();
+        let Some(differences) = self.differences(&trial) else { return };
+        self.log(&format!("{trial}: {}", differences.values().next().map_or("ok", String::as_str)));
+        let mut state = self.state.lock();
+        state.trials += 1;
+        state.covered.extend(generator::pairs(&trial));
+        state.suspects.push(Finding { trial, differences });
+    }
+
+    fn examine(&self, symptom: Symptom, mut finding: Finding) {
+        // A violated guarantee is never noise.
+        for _ in 0..if symptom == Symptom::Violation { 0 } else { REPEATS } {
+            finding.keep_repeated(self.differences(&finding.trial).unwrap_or_default());
+            if !finding.differences.contains_key(&symptom) {
+                self.log(&format!("{}: did not repeat", finding.trial));
+                return self.state.lock().suspects.push(finding);
+            }
+        }
+        finding.trial = reduce(finding.trial.clone(), symptom, |smaller| {
+            let differences = self.has_time().then(|| self.differences(smaller)).flatten();
+            let repeated = differences.filter(|differences| differences.contains_key(&symptom));
+            repeated.map(|differences| finding.keep_repeated(differences)).is_some()
+        });
+        self.log(&self.describe(&finding));
+        self.state.lock().findings.push(finding);
+    }
+
+    /// Returns `None` if the harness failed.
+    fn differences(&self, trial: &Trial) -> Option<Differences> {
+        let result = self.sides.run(trial);
+        let mut state = self.state.lock();
+        match result {
+            Ok((_, differences)) => {
+                if let Some(violation) = differences.get(&Symptom::Violation) {
+                    let differences = [(Symptom::Violation, violation.clone())].into();
+                    state.suspects.push(Finding { trial: trial.clone(), differences });
+                }
+                Some(differences)
+            }
+            Err(error) => {
+                self.log(&format!("{trial}: {}", error.with_causes()));
+                state.errors += 1;
+                None
+            }
+        }
+    }
+
+    fn describe(&self, Finding { trial, differences }: &Finding) -> String {
+        let lines: String = differences.values().map(|figures| format!("  {figures}\n")).collect();
+        let replay = format!("make chaos ARGS=\"--server '{}' --trial '{trial}'\"", self.sides.server.display());
+        format!("FINDING: {trial}\n{lines}  logs: {}\n  replay: {replay}", self.sides.logs(trial).display())
+    }
+
+    fn has_time(&self) -> bool {
+        self.started.elapsed() < self.duration && !*self.sides.interrupted.borrow()
+    }
+
+    fn log(&self, line: &str) {
+        let seconds = self.started.elapsed().as_secs();
+        println!("{:3}:{:02} {line}", seconds / 60, seconds % 60);
+    }
+}
+
+impl State {
+    fn new(seed: u64) -> Self {
+        let (covered, trials, errors, suspects, examined, findings) = Default::default();
+        Self { generator: Generator::new(seed), covered, trials, errors, suspects, examined, findings }
+    }
+
+    /// Returns a suspect with its most severe symptom that no finding explains.
+    fn take_suspect(&mut self) -> Option<(Symptom, Finding)> {
+        self.suspects.retain_mut(|Finding { trial, differences }| {
+            differences.retain(|symptom, _| !self.findings.iter().any(|finding| finding.explains(trial, symptom)));
+            !differences.is_empty()
+        });
+        let symptoms = self.suspects.iter().filter_map(|suspect| suspect.differences.keys().next().copied());
+        let (at, symptom) = symptoms.enumerate().find(|(_, symptom)| !self.examined.contains(symptom))?;
+        self.examined.insert(symptom);
+        Some((symptom, self.suspects.remove(at)))
+    }
+}
+
+impl Finding {
+    fn explains(&self, trial: &Trial, symptom: &Symptom) -> bool {
+        self.differences.contains_key(symptom) && self.trial.0.iter().all(|&word| trial.has(word))
+    }
+
+    fn keep_repeated(&mut self, mut again: Differences) {
+        again.retain(|symptom, _| self.differences.contains_key(symptom));
+        self.differences = again;
+    }
+}
+
+/// Removes the words without which the trial still shows the symptom. Most don't matter, so it tries many at once.
+fn reduce(mut trial: Trial, symptom: Symptom, mut shows: impl FnMut(&Trial) -> bool) -> Trial {
+    // What a word needs may matter although the word doesn't.
+    let needed: Vec<Word> =
+        trial.0.iter().filter_map(|word| word.needs()).filter(|word| !trial.0.contains(word)).collect();
+    trial.0.splice(0..0, needed);
+    let removable = trial.0.iter().copied().filter(|&word| symptom.event().map(Word::from) != Some(word));
+    let (faults, others): (Vec<_>, Vec<_>) =
+        removable.partition(|word| matches!(word, Word::Condition(_) | Word::Event(_)));
+    // Faults are tried first, because trials without them are shorter.
+    let mut groups: Vec<Vec<Word>> = [others].into_iter().chain(faults.into_iter().map(|word| vec![word])).collect();
+    while let Some(mut group) = groups.pop() {
+        let smaller = Trial(trial.0.iter().copied().filter(|word| !group.contains(word)).collect());
+        if group.iter().all(|&word| smaller.has(word)) || shows(&smaller) {
+            trial = smaller;
+        } else if group.len() > 1 {
+            let half = group.split_off(group.len() / 2);
+            groups.extend([group, half]);
+        }
+    }
+    trial
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(words: &str) -> Finding {
+        Finding { trial: words.parse().unwrap(), differences: [(Symptom::Violation, String::new())].into() }
+    }
+
+    #[test]
+    fn trial_is_reduced_to_the_words_that_matter() {
+        let trial = finding("learner auth bursts tcp-checks dns-down expired-certificates kill-leader compact").trial;
+        for cause in ["dns-down kill-leader", "tls tcp-checks", ""].map(finding) {
+            let shows = |smaller: &Trial| cause.explains(smaller, &Symptom::Violation);
+            assert_eq!(reduce(trial.clone(), Symptom::Violation, shows), cause.trial);
+        }
+    }
+
+    #[test]
+    fn suspect_is_skipped_only_if_it_has_all_words_of_a_finding() {
+        let mut state = State::new(0);
+        state.findings.push(finding("dns-down kill-leader"));
+        state.suspects = vec![finding("tls dns-down kill-leader"), finding("dns-slow kill-leader")];
+        assert_eq!(state.take_suspect().unwrap().1.trial.to_string(), "dns-slow kill-leader");
+        assert!(state.suspects.is_empty());
+    }
+}

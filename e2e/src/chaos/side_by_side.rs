@@ -1,0 +1,72 @@
+//! Runs a trial on etcd and on the server under test at the same time, so that a busy host delays both.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::compare::{Differences, compare};
+use super::report::{Report, Stage};
+use super::run::run;
+use super::trial::Trial;
+use crate::Error;
+use crate::binaries::Flavour;
+
+const STAGE_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub struct SideBySide {
+    pub server: PathBuf,
+    /// Gets a directory with the logs of each trial that shows a difference.
+    pub output: PathBuf,
+    /// Ends all trials when it becomes true.
+    pub interrupted: watch::Receiver<bool>,
+}
+
+impl SideBySide {
+    /// Returns the reports of etcd and of the server under test, and their differences.
+    pub fn run(&self, trial: &Trial) -> Result<([Report; 2], Differences), Error> {
+        let servers = [Flavour::Upstream.etcd()?, self.server.clone()];
+        // Each side needs a thread, which enters its network namespace.
+        let [etcd, ours] = std::thread::scope(|scope| {
+            let threads = servers.map(|server| scope.spawn(move || self.run_side(trial, &server)));
+            threads.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        });
+        let reports = [etcd?, ours?];
+        if let Some(failure) = reports[0].failures.get(&Stage::SetUp) {
+            return Err(Error::Unexpected { what: "setting up etcd".into(), detail: failure.clone() });
+        }
+        let differences = compare(&reports[0], &reports[1]);
+        if !differences.is_empty() {
+            self.save(trial, &reports).map_err(Error::io(format!("writing to {}", self.output.display())))?;
+        }
+        Ok((reports, differences))
+    }
+
+    pub fn logs(&self, trial: &Trial) -> PathBuf {
+        self.output.join(format!("trial {trial}").trim().replace(' ', "_"))
+    }
+
+    fn run_side(&self, trial: &Trial, server: &Path) -> Result<Report, Error> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let mut interrupted = self.interrupted.clone();
+        runtime.map_err(Error::io("starting a runtime"))?.block_on(async {
+            tokio::select! {
+                report = Box::pin(run(trial, server, STAGE_TIMEOUT)) => report,
+                _ = interrupted.wait_for(|is_set| *is_set) => {
+                    Err(Error::Unexpected { what: "the trial is unfinished".into(), detail: "interrupted".into() })
+                }
+            }
+        })
+    }
+
+    fn save(&self, trial: &Trial, reports: &[Report; 2]) -> std::io::Result<()> {
+        for (side, report) in ["etcd", "quorate"].iter().zip(reports) {
+            let directory = self.logs(trial).join(side);
+            fs::create_dir_all(&directory)?;
+            fs::write(directory.join("report.txt"), report.to_string())?;
+            report.logs.iter().try_for_each(|(name, log)| fs::write(directory.join(name), log))?;
+        }
+        Ok(())
+    }
+}
