@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Resource, Stage, StageReport};
-use super::trial::Event;
+use super::trial::{Condition, Event, Trial};
 
 /// Each symptom with its figures.
 pub type Differences = BTreeMap<Symptom, String>;
@@ -50,7 +50,7 @@ const METRICS: [(&str, f64); 16] = [
     ("etcd_debugging_mvcc_slow_watcher_total", f64::INFINITY),
 ];
 
-pub fn compare(etcd: &Report, ours: &Report) -> Differences {
+pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     let mut found = Differences::new();
     found.extend(ours.violations.first().map(|violation| (Symptom::Violation, violation.clone())));
     for (&stage, failure) in &ours.failures {
@@ -64,7 +64,7 @@ pub fn compare(etcd: &Report, ours: &Report) -> Differences {
         found.extend(
             unavailability(control, own).map(|figures| (Symptom::Unavailable(stage), format!("{stage}: {figures}"))),
         );
-        if own.elections > 2 * control.elections + 2 {
+        if own.elections > allowed_elections(trial, control) {
             let figures = format!("{stage}: {} elections; etcd {}", own.elections, control.elections);
             found.insert(Symptom::Elections(stage), figures);
         }
@@ -85,12 +85,22 @@ fn unavailability(etcd: &StageReport, ours: &StageReport) -> Option<String> {
     ours.probes.iter().rev().find_map(|(probe, own)| {
         let control = etcd.probes.get(probe).filter(|control| control.is_served)?;
         let is_longer = own.outage_seconds > 1.5 * control.outage_seconds + 3.0;
-        let fails_more = own.failed > control.failed + 0.2
+        let fails_more = own.failed > control.failed + 0.15
             && own.failed * ours.seconds() > 1.5 * control.failed * etcd.seconds() + 2.0;
         let [figures, control] = [own, control]
             .map(|side| format!("an outage of {:.1} s, {:.0} % failed", side.outage_seconds, side.failed * 100.0));
         (is_longer || fails_more).then(|| format!("{probe}: {figures}; etcd: {control}. {}", own.last_error))
     })
+}
+
+fn allowed_elections(trial: &Trial, etcd: &StageReport) -> u64 {
+    // Clients learn the term from responses.
+    if etcd.probes.iter().any(|(probe, availability)| probe.is_for_one_member() && !availability.is_served) {
+        return u64::MAX;
+    }
+    // Quorate moves leadership away from these disks, by design.
+    let disks = [Condition::HungLeaderDisk, Condition::HungFollowerDisk, Condition::NearlyFullDisks];
+    3 * etcd.elections + u64::from(disks.into_iter().any(|condition| trial.has(condition)))
 }
 
 fn allowance(resource: Resource, etcd: u64) -> u64 {
@@ -130,7 +140,7 @@ mod tests {
     }
 
     fn symptoms(etcd: &Report, ours: &Report) -> Vec<Symptom> {
-        compare(etcd, ours).into_keys().collect()
+        compare(&Trial::default(), etcd, ours).into_keys().collect()
     }
 
     #[test]

@@ -106,9 +106,14 @@ impl Run<'_> {
             acted => acted?,
         }
         let (acted, members) = (self.clients.now(), self.cluster.measured());
-        // An idle workload's probes are unknown until their first requests have returned.
-        let is_short = matches!(stage, Stage::After(_) | Stage::Recovery) && !self.stages.is_empty();
-        let earliest = (acted + 2.0).max(if is_short { start } else { start + STAGE_SECONDS });
+        let least_seconds = match stage {
+            // A restarted member first waits for its peers, and only then shows how it treats clients.
+            Stage::During(Event::LoseWal) => 2.0 * STAGE_SECONDS,
+            // An idle workload's probes are unknown until their first requests have returned.
+            Stage::After(_) | Stage::Recovery if !self.stages.is_empty() => 0.0,
+            _ => STAGE_SECONDS,
+        };
+        let earliest = (acted + 2.0).max(start + least_seconds);
         let latest = (acted + STAGE_SECONDS).max(start + self.cluster.timeout.as_secs_f64());
         let mut observed = Observed { stage, span: acted..acted, members };
         while observed.span.end < earliest || observed.span.end < latest && !self.is_served(&observed) {
@@ -125,7 +130,7 @@ impl Run<'_> {
     /// The client with all endpoints isn't awaited, because it keeps using members that can't serve.
     fn is_served(&self, observed: &Observed) -> bool {
         let stage = observed.report(&self.cluster.trial, &self.clients.results().samples);
-        stage.probes.iter().all(|(probe, availability)| probe.target == "all" || availability.is_served)
+        stage.probes.iter().all(|(probe, availability)| !probe.is_for_one_member() || availability.is_served)
     }
 
     fn record_peaks(&mut self) -> Result<(), Error> {

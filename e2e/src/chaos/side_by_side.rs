@@ -36,7 +36,7 @@ impl SideBySide {
         if let Some(failure) = reports[0].failures.get(&Stage::SetUp) {
             return Err(Error::Unexpected { what: "setting up etcd".into(), detail: failure.clone() });
         }
-        let differences = compare(&reports[0], &reports[1]);
+        let differences = compare(trial, &reports[0], &reports[1]);
         if !differences.is_empty() {
             self.save(trial, &reports).map_err(Error::io(format!("writing to {}", self.output.display())))?;
         }

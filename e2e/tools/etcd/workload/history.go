@@ -15,7 +15,7 @@ const (
 	historyPrefix = "history/"
 	historyKeys   = 4
 	endKey        = historyPrefix + "end"
-	probeInterval = 250 * time.Millisecond
+	probeInterval = 333 * time.Millisecond
 )
 
 // A history prints operations and watch events for the checker in e2e/src/history.
