@@ -4,6 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::uri::PathAndQuery;
@@ -18,7 +19,7 @@ use tower::Service;
 
 use super::address::{Address, DialTarget};
 pub use super::stream::{Io, Stream};
-use super::tcp;
+use super::{resolver, tcp};
 use crate::client::Connector;
 
 /// Dial errors, worded like those of gRPC clients.
@@ -49,6 +50,18 @@ pub trait Network: Send + Sync {
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 }
 
+/// How host names are resolved. TLS always verifies the name.
+#[derive(Clone, Copy, Default)]
+pub enum Resolution {
+    /// Waits for a lookup.
+    #[default]
+    Current,
+    /// Uses the previous addresses while DNS is slow or down. The caller must check which server it has reached.
+    LastKnown,
+    /// Uses this address for every name.
+    Fixed(IpAddr),
+}
+
 /// Settings for outgoing connections. The default can dial only plaintext addresses. Callers apply the timeout, which
 /// includes the TLS handshake.
 #[derive(Clone, Default)]
@@ -58,6 +71,7 @@ pub struct Dialer {
     proxy: Option<Address>,
     /// Source address to bind. If `None`, the OS chooses it.
     local: Option<IpAddr>,
+    resolution: Resolution,
     /// `None` for the system's network.
     network: Option<Arc<dyn Network>>,
 }
@@ -69,6 +83,10 @@ impl Dialer {
 
     pub fn with_local_address(self, local: Option<IpAddr>) -> Self {
         Self { local, ..self }
+    }
+
+    pub fn with_resolution(self, resolution: Resolution) -> Self {
+        Self { resolution, ..self }
     }
 
     /// Sets an HTTP proxy. TLS connections use a CONNECT tunnel. Plaintext requests are forwarded and must use absolute
@@ -86,13 +104,30 @@ impl Dialer {
         Self { tls: self.tls.map(|tls| Arc::new(tls.without_alpn())), ..self }
     }
 
-    /// Checks whether anything listens at `address`. Bypasses TLS and the proxy.
+    /// Checks whether anything listens at `address`. Bypasses TLS, the proxy and the [`Resolution`].
     pub async fn probe(&self, address: &Address) -> io::Result<()> {
         match (&address.target, &self.network) {
             (DialTarget::Host { host, port }, Some(network)) => network.connect(host, *port).await.map(drop),
-            (DialTarget::Host { host, port }, None) => TcpStream::connect((host.as_str(), *port)).await.map(drop),
+            (DialTarget::Host { host, port }, None) => {
+                TcpStream::connect(&*tcp::lookup(host, *port).await?).await.map(drop)
+            }
             (DialTarget::Socket(path), _) => UnixStream::connect(path).await.map(drop),
         }
+    }
+
+    /// Like [`Self::connect`], with a timeout. The error mentions a failed or slow DNS lookup.
+    pub async fn connect_within(&self, address: &Address, timeout: Duration) -> io::Result<Stream> {
+        let error = match tokio::time::timeout(timeout, self.connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => error.into(),
+            Err(_) => io::Error::new(io::ErrorKind::TimedOut, "connection timed out"),
+        };
+        if let DialTarget::Host { host, .. } = &address.target
+            && let Some(problem) = resolver::SYSTEM.problem(host)
+        {
+            return Err(io::Error::new(error.kind(), format!("{error} ({problem})")));
+        }
+        Err(error)
     }
 
     pub async fn connect(&self, address: &Address) -> Result<Stream, Error> {
@@ -119,7 +154,7 @@ impl Dialer {
         let io: Box<dyn Io> = match &address.target {
             DialTarget::Host { host, port } => match &self.network {
                 Some(network) => network.connect(host, *port).await.map_err(Error::Connect)?,
-                None => Box::new(tcp::connect(host, *port, self.local).await?),
+                None => Box::new(tcp::connect(host, *port, self.local, self.resolution).await?),
             },
             DialTarget::Socket(path) => Box::new(UnixStream::connect(path).await.map_err(Error::Socket)?),
         };

@@ -6,5 +6,6 @@ pub mod grpc;
 pub mod keepalive;
 pub mod listen;
 pub(crate) mod nss;
+mod resolver;
 pub(crate) mod stream;
 pub(crate) mod tcp;

@@ -8,15 +8,25 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::dial::Error;
-use super::keepalive;
+use super::dial::{Error, Resolution};
+use super::{keepalive, resolver};
 
 /// Happy Eyeballs delay before the host's next address is dialed in parallel, as in Go.
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 
 /// Returns the addresses of a host.
 pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    with_localhost_fallback(host, port, tokio::net::lookup_host((host, port)).await.map(Iterator::collect))
+    resolve(host, port, Resolution::Current).await
+}
+
+async fn resolve(host: &str, port: u16, resolution: Resolution) -> io::Result<Vec<SocketAddr>> {
+    let mut found = match (host.parse(), resolution) {
+        (Ok(ip), _) | (_, Resolution::Fixed(ip)) => return Ok(vec![SocketAddr::new(ip, port)]),
+        (_, Resolution::Current) => resolver::SYSTEM.current(host).await,
+        (_, Resolution::LastKnown) => resolver::SYSTEM.last_known(host).await,
+    };
+    found.iter_mut().flatten().for_each(|address| address.set_port(port));
+    with_localhost_fallback(host, port, found)
 }
 
 /// Falls back to 127.0.0.1 if `localhost` doesn't resolve, as in a container without `/etc/hosts`.
@@ -25,8 +35,8 @@ fn with_localhost_fallback(host: &str, port: u16, found: io::Result<Vec<SocketAd
 }
 
 /// Connects to a host, from the source address `local` if given.
-pub async fn connect(host: &str, port: u16, local: Option<IpAddr>) -> Result<TcpStream, Error> {
-    let found = lookup(host, port).await.map_err(Error::Lookup)?;
+pub async fn connect(host: &str, port: u16, local: Option<IpAddr>, resolution: Resolution) -> Result<TcpStream, Error> {
+    let found = resolve(host, port, resolution).await.map_err(Error::Lookup)?;
     let usable: Vec<SocketAddr> =
         found.into_iter().filter(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4())).collect();
     match (usable.is_empty(), local) {
@@ -91,18 +101,22 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         for local in ["127.0.0.2", "127.0.0.3"].map(|local| local.parse::<IpAddr>().unwrap()) {
-            let (opened, accepted) = tokio::join!(connect("127.0.0.1", port, Some(local)), listener.accept());
+            let (opened, accepted) =
+                tokio::join!(connect("127.0.0.1", port, Some(local), Resolution::Current), listener.accept());
             drop(opened.unwrap());
             assert_eq!(accepted.unwrap().1.ip(), local);
         }
-        let refused = io::Error::from(connect("127.0.0.1", port, Some("::1".parse().unwrap())).await.unwrap_err());
+        let refused = io::Error::from(
+            connect("127.0.0.1", port, Some("::1".parse().unwrap()), Resolution::Current).await.unwrap_err(),
+        );
         assert!(refused.to_string().contains("127.0.0.1 has no address that ::1 could connect to"), "{refused}");
     }
 
     #[tokio::test]
     async fn connect_sets_nodelay_keepalive_and_user_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = connect("127.0.0.1", listener.local_addr().unwrap().port(), None).await.unwrap();
+        let stream =
+            connect("127.0.0.1", listener.local_addr().unwrap().port(), None, Resolution::Current).await.unwrap();
         assert!(stream.nodelay().unwrap());
         assert!(sockopt::socket_keepalive(&stream).unwrap());
         assert_eq!(sockopt::tcp_user_timeout(&stream).unwrap(), 30_000);

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use quorate_consensus::CLUSTER_ID_HEADER;
 use quorate_consensus::transport::DEFAULT_PEER_PORT;
 use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::Resolution;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -27,7 +29,8 @@ pub struct Client {
     peer_id: u64,
     /// In the order in which they are tried.
     urls: Mutex<Vec<String>>,
-    idle: Mutex<Vec<Connection>>,
+    /// With the time of their last use.
+    idle: Mutex<Vec<(Connection, Instant)>>,
 }
 
 /// Closes when it is dropped, even during a response.
@@ -60,8 +63,7 @@ impl Client {
 
     /// Sends a request on an idle or new connection, and returns the body of a successful response.
     pub async fn call(&self, request: Request<Body>) -> Result<Bytes, Error> {
-        let idle = std::iter::from_fn(|| self.idle.lock().pop()).find(|idle| idle.requests.is_ready());
-        let mut connection = match idle {
+        let mut connection = match self.take_idle() {
             Some(connection) => connection,
             None => self.connect().await?,
         };
@@ -97,7 +99,8 @@ impl Client {
     async fn connect_to(&self, url: &str) -> io::Result<Connection> {
         let options = &self.local.options;
         let address = Address::parse(url, false)?.with_default_port(DEFAULT_PEER_PORT);
-        let stream = timeout(options.timing.connect, options.dial.connect(&address)).await??;
+        let dial = options.dial.clone().with_resolution(Resolution::LastKnown);
+        let stream = dial.connect_within(&address, options.timing.connect).await?;
         let (requests, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         Ok(Connection { url: url.to_owned(), address, requests, _task: AbortOnDropHandle::new(tokio::spawn(driver)) })
     }
@@ -139,10 +142,19 @@ impl Client {
         self.idle.lock().clear();
     }
 
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.idle.lock();
+        // Probes keep only the last connection alive. A NAT may have dropped the others silently.
+        idle.retain(|(idle, since)| {
+            idle.requests.is_ready() && since.elapsed() < 2 * self.local.options.timing.keepalive
+        });
+        idle.pop().map(|(connection, _)| connection)
+    }
+
     fn keep(&self, connection: Connection) {
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push(connection);
+            idle.push((connection, Instant::now()));
         }
     }
 

@@ -215,11 +215,11 @@ impl Peer {
         Ok(())
     }
 
-    /// Measures the round-trip time, which a stream doesn't show.
+    /// Measures the round-trip time, which a stream doesn't show, and keeps a connection open for lease renewals.
     async fn probe(&self) {
         let options = &self.local.options;
         loop {
-            sleep(options.timing.inactivity).await;
+            sleep(options.timing.keepalive).await;
             let started = Instant::now();
             if let Ok(request) = Request::get(routes::PROBING_PATH).body(Body::empty())
                 && self.client.call(request).await.is_ok()
