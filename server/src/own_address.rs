@@ -20,11 +20,10 @@ pub async fn listens_at(url: &Url, listening: &[Url]) -> bool {
     if url.is_unix() {
         return listening.contains(url);
     }
-    let Ok(addresses) = tokio::net::lookup_host((url.host(), url.port())).await else { return true };
-    let mut addresses = addresses.peekable();
+    let Ok(addresses) = quorate_tls::lookup(url.host(), url.port()).await else { return true };
     let is_ours =
         |address: SocketAddr| listening.iter().any(|own| own.port() == address.port()) && is_local_ip(address.ip());
-    addresses.peek().is_none() || addresses.any(is_ours)
+    addresses.is_empty() || addresses.into_iter().any(is_ours)
 }
 
 /// Returns whether `ip` is a local address, by checking that the OS picks it as the source address for reaching it.

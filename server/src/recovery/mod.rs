@@ -68,6 +68,11 @@ pub trait Host {
     /// Returns whether this process listens at a peer URL.
     fn listens_at(&self, url: &Url) -> impl Future<Output = bool>;
 
+    /// Until `work` completes, serves `process_id` to peers and rejects their RPCs.
+    fn serve_peers_during<T>(&self, _process_id: ProcessId, work: impl Future<Output = T>) -> impl Future<Output = T> {
+        work
+    }
+
     /// Until `work` completes, serves `reason` to clients and health probes, and `process_id` to peers.
     fn serve_during<T>(
         &self,

@@ -224,14 +224,21 @@ impl<H: Host> Recovery<'_, H> {
         let own = members.iter().filter(|member| member.id == identity.member_id);
         let mut at = Vec::new();
         for url in bootstrap::parse_urls(own.flat_map(|member| &member.peer_urls)) {
-            if !self.host.listens_at(&url).await {
+            // A name that takes longer to resolve couldn't be probed either.
+            if tokio::time::timeout(self.timing().connect, self.host.listens_at(&url)).await == Ok(false) {
                 at.push(url.to_string());
             }
         }
-        if at.is_empty() || !consensus::is_already_running(identity, &at, self.timing(), self.dial.clone()).await {
+        let probe = Box::pin(consensus::is_already_running(identity, &at, self.timing(), self.dial.clone()));
+        // A forwarded port leads back to this process, which must respond, or the probe would wait for its timeout.
+        if at.is_empty() || !self.host.serve_peers_during(ProcessId::new(identity), probe).await {
             return Ok(());
         }
-        Err(Error::DuplicateMember { member_id: identity.member_id, data_dir: self.config.data_dir.clone(), at })
+        Err(Error::DuplicateMember {
+            member_id: identity.member_id,
+            data_dir: self.config.data_dir.clone(),
+            at: at.clone(),
+        })
     }
 
     /// Returns the ID of the member that replaces this one. Chooses and records it at the first call.
