@@ -1,5 +1,6 @@
 //! Peer timeouts. All derive from `--heartbeat-interval` and `--election-timeout`, so that these two flags tune a
-//! cluster for any network latency.
+//! cluster for any network latency. Ping intervals are capped, because the idle timeouts of NATs and proxies don't
+//! grow with the flags.
 
 use std::time::Duration;
 
@@ -21,6 +22,10 @@ pub struct Timing {
     /// How long an unresponsive peer keeps its connections and counts as active, since it may only be waiting for its
     /// disk.
     pub inactivity: Duration,
+    /// Interval between checks of a connection whose silent loss would stall requests.
+    pub ping: Duration,
+    /// Interval between pings that only keep a connection open. etcd pings its streams about as often.
+    pub keepalive: Duration,
     /// A snapshot transfer is aborted after this long without progress.
     pub snapshot_stall: Duration,
 }
@@ -39,6 +44,8 @@ impl Timing {
             fetch: Duration::from_secs(1) + election,
             // etcd's five seconds, or more with a long election timeout.
             inactivity: Duration::from_secs(5).max(2 * election),
+            ping: election.min(Duration::from_secs(1)),
+            keepalive: Duration::from_secs(2),
             snapshot_stall: Duration::from_secs(60).max(10 * election),
         }
     }

@@ -13,6 +13,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{append, forward, hash, identity, lease, snapshot};
+use crate::listener::Remote;
 
 pub struct Service {
     pub raft: Handle,
@@ -46,7 +47,11 @@ impl Service {
 #[tonic::async_trait]
 impl Presence for Service {
     async fn probe(&self, request: Request<peer::ProbeRequest>) -> Result<Response<peer::ProbeResponse>, Status> {
-        self.admit(request.metadata()).map(|_| quorate_consensus::probe_response())
+        let from = self.admit(request.metadata())?;
+        if let Some(source) = request.extensions().get::<Remote>().and_then(|remote| remote.address) {
+            PeerHandler(&self.raft).record_probe(from, source.ip(), request.metadata());
+        }
+        Ok(quorate_consensus::probe_response())
     }
 }
 

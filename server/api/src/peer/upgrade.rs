@@ -5,7 +5,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use quorate_consensus::PeerHandler;
-use quorate_consensus::transport::framed::{APPENDS_PATH, CALLS_PATH, PROTOCOL};
+use quorate_consensus::transport::framed::{APPENDS_PATH, CALLS_PATH, PINGS_HEADER, PROTOCOL};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -40,5 +40,6 @@ pub fn accept(service: &Service, request: Request<Incoming>) -> Result<Response<
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
     response.headers_mut().insert(UPGRADE, HeaderValue::from_static(PROTOCOL));
+    response.headers_mut().insert(PINGS_HEADER, HeaderValue::from(1));
     Ok(response)
 }

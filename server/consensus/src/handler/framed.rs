@@ -14,8 +14,9 @@ use quorate_proto::peer::{AppendRequest, AppendResponseFrame, ProposeOutcome, Re
 use super::PeerHandler;
 use crate::native::read_index::Requester;
 use crate::transport::forward::MAX_RPCS_IN_FLIGHT;
-use crate::transport::framed::appends::has_response;
+use crate::transport::framed::appends::{has_response, is_ping};
 use crate::transport::framed::calls::MAX_CALLS;
+use crate::transport::framed::keepalive::until_silent;
 use crate::transport::framed::{Connection, split};
 
 /// Number of responses after which they are sent, even if no client waits for them.
@@ -25,6 +26,8 @@ impl PeerHandler<'_> {
     /// Serves a leader's appends until the connection ends or one is rejected.
     pub async fn serve_framed_appends(self, connection: Connection) -> io::Result<()> {
         let (reader, writer) = split::<AppendRequest, AppendResponseFrame>(connection);
+        let reader = until_silent(reader, self.0.local().transport.timing());
+        let reader = reader.try_filter(|append| ready(!is_ping(append)));
         // Whether each append in openraft's bounded pipeline gets a response.
         let wanted = Arc::new(Mutex::new(VecDeque::new()));
         let appends = reader.enumerate().scan(wanted.clone(), |wanted, (number, append)| {
@@ -39,6 +42,7 @@ impl PeerHandler<'_> {
     /// Serves the calls of member `from` until the connection ends or that member is removed.
     pub async fn serve_framed_calls(self, from: u64, connection: Connection) -> io::Result<()> {
         let (reader, mut writer) = split::<RequestFrame, ResponseFrame>(connection);
+        let reader = until_silent(reader, self.0.local().transport.timing());
         let mut responses = reader.map_ok(|frame| self.respond(from, frame)).try_buffer_unordered(MAX_CALLS);
         let mut buffered = 0;
         while let Some(frame) = responses.try_next().await? {
@@ -91,13 +95,14 @@ mod tests {
     use crate::transport::framed::calls::Caller;
 
     #[tokio::test]
-    async fn framed_stream_reports_readers_and_does_not_acknowledge_commit_index() {
+    async fn framed_stream_reports_readers_and_does_not_acknowledge_ping_or_commit_index() {
         let fixture = Fixture::new();
         let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID, 3])).await;
         let vote = Some(peer::Vote { term: 5, node_id: Some(PEER_ID), committed: true });
         let (first, second) = (Some(peer::LogId { term: 1, index: 1 }), Some(peer::LogId { term: 5, index: 2 }));
         let blank = peer::LogEntry { term: 5, index: 2, payload: Some(peer::log_entry::Payload::Blank(true)) };
         let appends = [
+            peer::AppendRequest::default(),
             peer::AppendRequest { vote, prev: first, ..Default::default() },
             peer::AppendRequest { vote, prev: first, entries: vec![blank], ..Default::default() },
             peer::AppendRequest { vote, prev: second, committed: second, ..Default::default() },
@@ -106,8 +111,8 @@ mod tests {
         let (reported, demand) = member.local().transport.demands.register(PEER_ID);
         assert!(!member.has_readers());
         member.prepare_read(true).await.unwrap();
-        let responses =
-            framed::appends::send(Box::new(ours), futures::stream::iter(appends), reported).map(Result::unwrap);
+        let responses = framed::appends::send(Box::new(ours), futures::stream::iter(appends), reported, TEST_TIMEOUT)
+            .map(Result::unwrap);
         let (count, served) =
             tokio::join!(responses.count(), PeerHandler(&member).serve_framed_appends(Box::new(theirs)));
         served.unwrap();

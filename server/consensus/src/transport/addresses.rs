@@ -3,16 +3,20 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::{self, Dialer};
+use quorate_tls::net::dial::{self, Dialer, Resolution};
+use tokio::sync::watch;
 
 use super::DEFAULT_PEER_PORT;
 use super::activity_log::log_unhealthy;
+use super::connections::{Connections, Tracked};
+use super::locate::Origin;
 
 /// Peer URLs by member ID, from the newest membership that this member knows.
 #[derive(Clone, Default)]
@@ -24,6 +28,17 @@ struct PeerUrls {
     /// The peer URLs before the last update. The member listens there until it restarts with the new ones.
     former: Vec<String>,
     warnings: Throttle,
+    route: Arc<Route>,
+}
+
+/// How a member is currently reached.
+#[derive(Default)]
+pub struct Route {
+    pub connections: Connections,
+    /// The sender of the member's last probe.
+    pub origin: watch::Sender<Option<Origin>>,
+    /// The member's address while its DNS record is stale.
+    pub source_ip: Mutex<Option<IpAddr>>,
 }
 
 impl Addresses {
@@ -36,6 +51,11 @@ impl Addresses {
                 known.former = std::mem::replace(&mut known.current, urls.to_vec());
             }
         }
+    }
+
+    /// Returns a temporary route for an unknown ID.
+    pub fn route(&self, member: u64) -> Arc<Route> {
+        self.0.lock().get(&member).map(|known| known.route.clone()).unwrap_or_default()
     }
 
     pub fn members(&self) -> Vec<u64> {
@@ -80,13 +100,19 @@ impl PeerConnector {
         if known.is_empty() { self.fallback_urls.clone() } else { known }
     }
 
+    pub async fn connect(&self) -> io::Result<Tracked<dial::Stream>> {
+        let route = self.addresses.route(self.target);
+        let resolution = route.source_ip.lock().map_or(Resolution::LastKnown, Resolution::Fixed);
+        route.connections.track(self.try_urls(&self.dial.clone().with_resolution(resolution))).await
+    }
+
     /// Tries the peer's URLs in order, and returns the first connection that succeeds.
-    pub async fn connect(&self) -> io::Result<dial::Stream> {
+    async fn try_urls(&self, dial: &Dialer) -> io::Result<dial::Stream> {
         let urls = self.urls();
         let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "the member has no peer URL");
         // Report only the first URL's error, because the others are fallbacks.
         for (at, url) in urls.iter().enumerate() {
-            match self.connect_to(url).await {
+            match self.connect_to(dial, url).await {
                 Ok(stream) => {
                     self.addresses.record_attempt(self.target, Ok(()));
                     return Ok(stream);
@@ -99,12 +125,9 @@ impl PeerConnector {
         Err(failure)
     }
 
-    async fn connect_to(&self, url: &str) -> io::Result<dial::Stream> {
+    async fn connect_to(&self, dial: &Dialer, url: &str) -> io::Result<dial::Stream> {
         let address = Address::parse(url, false)?.with_default_port(DEFAULT_PEER_PORT);
-        match tokio::time::timeout(self.timeout, self.dial.connect(&address)).await {
-            Ok(connected) => Ok(connected?),
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
-        }
+        dial.connect_within(&address, self.timeout).await
     }
 }
 

@@ -4,8 +4,10 @@
 pub mod activity_log;
 pub(crate) mod addresses;
 mod append_stream;
+mod connections;
 pub(crate) mod forward;
 pub mod framed;
+mod locate;
 pub(crate) mod network;
 pub(crate) mod probe;
 pub(crate) mod rejoin;
@@ -57,11 +59,12 @@ pub const NO_MEMBER: u64 = 0;
 const SNAPSHOT_RELEASE_DELAY: Duration = Duration::from_secs(30);
 
 /// Connections to the other members. Each member has one channel per kind of traffic, which is opened on first use, or
-/// in advance with TLS.
+/// in advance if a failover needs it.
 #[derive(Clone)]
 pub struct Transport {
     identity: Identity,
     process_id: ProcessId,
+    advertised_urls: Arc<[String]>,
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     upgrades: Arc<Mutex<framed::calls::Upgrades>>,
@@ -132,12 +135,13 @@ impl Transport {
         Self {
             identity,
             process_id: ProcessId::new(identity),
+            advertised_urls: Arc::default(),
             timing,
             channels: Arc::default(),
             upgrades: Arc::default(),
             demands: Arc::default(),
             active: watch::Sender::default(),
-            activity_log: Arc::new(ActivityLog::new(identity.member_id, timing.inactivity)),
+            activity_log: Arc::new(ActivityLog::new(identity.member_id, timing.inactivity, observer.clone())),
             addresses: Addresses::default(),
             cluster_id_mismatches: Arc::default(),
             sending: Arc::default(),
@@ -153,6 +157,10 @@ impl Transport {
 
     pub fn with_process_id(self, process_id: ProcessId) -> Self {
         Self { process_id, ..self }
+    }
+
+    pub fn with_advertised_urls(self, urls: &[String]) -> Self {
+        Self { advertised_urls: urls.into(), ..self }
     }
 
     pub fn integrity(&self) -> &Integrity {
@@ -197,14 +205,14 @@ impl Transport {
         Ok(match self.channels.lock().entry((target, traffic)) {
             Entry::Occupied(entry) => entry.get().clone(),
             Entry::Vacant(entry) => {
-                entry.insert(self.open_channel(target, peer_urls, self.observer.meter(target))?).clone()
+                entry.insert(self.open_channel(target, peer_urls, traffic, self.observer.meter(target))?).clone()
             }
         })
     }
 
     /// Returns an uncached channel to whichever member listens at `url`.
     pub fn channel_to_any(&self, url: &str) -> Result<Channel, Unreachable<C>> {
-        self.open_channel(NO_MEMBER, &[url.to_owned()], NoopObserver.meter(NO_MEMBER))
+        self.open_channel(NO_MEMBER, &[url.to_owned()], Traffic::Heartbeat, NoopObserver.meter(NO_MEMBER))
     }
 
     fn connector(&self, target: u64, peer_urls: &[String]) -> PeerConnector {
@@ -221,6 +229,7 @@ impl Transport {
         &self,
         target: u64,
         peer_urls: &[String],
+        traffic: Traffic,
         meter: Arc<dyn Meter>,
     ) -> Result<Channel, Unreachable<C>> {
         let peer_connector = self.connector(target, peer_urls);
@@ -235,8 +244,9 @@ impl Transport {
         // Peer connections use more frequent keepalives and larger flow-control windows than client connections. If a
         // peer loses power and reboots quickly, the appends in flight are lost silently. Replication then stalls until
         // a keepalive ping triggers a TCP reset.
+        let ping_interval = if traffic == Traffic::Log { self.timing.ping } else { self.timing.keepalive };
         Ok(grpc::endpoint(&address)
-            .http2_keep_alive_interval(self.timing.connect)
+            .http2_keep_alive_interval(ping_interval)
             .keep_alive_timeout(self.timing.inactivity)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
@@ -279,7 +289,6 @@ impl Transport {
             }
             Entry::Vacant(entry) => {
                 entry.insert(ActivePeer { since: now, last_response: now, round_trips: [Duration::ZERO; 2] });
-                self.observer.active(target, true);
                 true
             }
         });
@@ -294,7 +303,6 @@ impl Transport {
             let became_inactive = active.get(&target).is_some_and(is_inactive);
             if became_inactive {
                 active.remove(&target);
-                self.observer.active(target, false);
             }
             became_inactive
         });
@@ -336,8 +344,7 @@ impl Transport {
             loop {
                 {
                     let status = status.borrow_and_update();
-                    let peer_urls: HashMap<u64, &[String]> =
-                        status.members.iter().map(|member| (member.id, &*member.peer_urls)).collect();
+                    let peer_urls = peer_urls(&status);
                     transport.active.send_modify(|active| active.retain(|id, _| peer_urls.contains_key(id)));
                     transport.activity_log.retain(|id| peer_urls.contains_key(id));
                     transport.channels.lock().retain(|(id, _), _| peer_urls.contains_key(id));
@@ -447,6 +454,10 @@ impl Transport {
     pub fn timing(&self) -> Timing {
         self.timing
     }
+}
+
+fn peer_urls(status: &Status) -> HashMap<u64, &[String]> {
+    status.members.iter().map(|member| (member.id, &*member.peer_urls)).collect()
 }
 
 #[cfg(test)]

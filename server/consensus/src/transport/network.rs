@@ -197,7 +197,8 @@ impl RaftNetworkV2<C> for Network {
                 let (reported, demand) = transport.demands.register(target);
                 let input = commits::defer(input, demand).boxed();
                 let (sender, receiver) = pipeline(transport, target, Protocol::Framed);
-                let responses = appends::send(connection, sender.requests(input), reported);
+                let responses =
+                    appends::send(connection, sender.requests(input), reported, self.transport.timing().keepalive);
                 return Ok(receiver.results(responses).boxed());
             }
             // End this stream once a framed connection is ready. openraft then opens the next one.

@@ -1,6 +1,7 @@
 //! Peer probes: RPCs without side effects that check identity, membership and liveness.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_member::identity::Identity;
 use quorate_proto::peer::peer_client::PeerClient;
@@ -38,7 +39,8 @@ pub async fn supports_policy(transport: &Transport, target: u64) -> Option<bool>
     }
 }
 
-/// Returns whether another process serves this member's ID at its peer URLs. Call it before listening on them.
+/// Returns whether another process serves this member's ID at its peer URLs. This process must reject probes
+/// meanwhile, in case the URLs lead to it.
 pub async fn is_already_running(identity: Identity, peer_urls: &[String], timing: Timing, dial: Dialer) -> bool {
     let member_id = identity.member_id;
     let transport = Transport::new(identity, timing, dial, Arc::new(NoopObserver));
@@ -93,8 +95,17 @@ pub async fn has_acknowledged_entries(transport: &Transport, target: u64) -> boo
 /// Checks that the process behind `channel` is member `target` and accepts this member's RPCs. Returns `None` on
 /// timeout.
 pub async fn probe_peer(transport: &Transport, target: u64, channel: Channel) -> Option<Result<(), Status>> {
-    let (mut client, rpc_timeout) = (PresenceClient::new(channel.clone()), transport.timing().rpc);
-    match timeout(rpc_timeout, client.probe(transport.request(target, ProbeRequest {}))).await.ok()? {
+    probe_within(transport, target, channel, transport.timing().rpc).await
+}
+
+pub(super) async fn probe_within(
+    transport: &Transport,
+    target: u64,
+    channel: Channel,
+    rpc_timeout: Duration,
+) -> Option<Result<(), Status>> {
+    let mut client = PresenceClient::new(channel.clone());
+    match timeout(rpc_timeout, client.probe(transport.probe_request(target))).await.ok()? {
         Err(status) if lacks_probe(&status) => {}
         response => return Some(response.map(drop)),
     }

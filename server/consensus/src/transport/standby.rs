@@ -1,65 +1,99 @@
-//! Keeps the TLS connections open that a failover needs. Certificates can expire unnoticed, because only a handshake
-//! checks them. Members that connected only after the leader's failure could then elect no successor.
+//! Keeps the connections open that a failover needs, between all members. New ones may be impossible by then: DNS may
+//! have failed together with the leader, or a certificate may have expired.
+//!
+//! The probes on these connections also show followers which peers are active, and their round-trip times.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::error::Error;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use quorate_member::wakeups;
-use quorate_proto::peer::ProbeRequest;
-use quorate_proto::peer::presence_client::PresenceClient;
-use quorate_tls::net::address::Address;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
+use super::addresses::Route;
+use super::probe::probe_within;
 use super::{Traffic, Transport};
 use crate::status::Status;
-
-/// gRPC connections suffice, because framed ones are optional.
-const FAILOVER_TRAFFIC: [Traffic; 3] = [Traffic::Log, Traffic::Heartbeat, Traffic::Forward];
 
 impl Transport {
     /// Opens and reopens the connections until Raft stops.
     pub(crate) fn keep_standby_connections(&self, mut status: watch::Receiver<Status>) {
         let transport = self.clone();
+        status.mark_changed();
         tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                _ = status.wait_for(|_| false) => {}
-                () = transport.reconnect_periodically() => {}
+            let mut tasks = BTreeMap::new();
+            while status.changed().await.is_ok() {
+                // The task of `track_membership` may not have run yet.
+                transport.addresses.update(&super::peer_urls(&status.borrow_and_update()));
+                let routes = transport.peer_ids().into_iter().map(|id| (id, transport.addresses.route(id)));
+                let routes: BTreeMap<_, _> = routes.collect();
+                // A member gets a new route if its removal is truncated from the log.
+                tasks.retain(|id, (used, _)| routes.get(id).is_some_and(|route| Arc::ptr_eq(route, used)));
+                for (id, route) in routes {
+                    tasks.entry(id).or_insert_with(|| (route.clone(), transport.clone().spawn_standby(id, route)));
+                }
             }
         });
     }
 
-    /// Idle connections cost keepalive pings, so peers without TLS have none.
-    pub(super) fn needs_standby(&self, target: u64) -> bool {
-        self.urls(target).iter().any(|url| Address::parse(url, false).is_ok_and(|address| address.is_tls()))
+    fn spawn_standby(self, target: u64, route: Arc<Route>) -> AbortOnDropHandle<()> {
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            futures::join!(self.probe_periodically(target, &route), self.follow_restarts(target, &route));
+        }))
     }
 
-    async fn reconnect_periodically(&self) {
-        let (mut connected, mut interval) = (BTreeSet::new(), self.timing.rpc);
+    async fn probe_periodically(&self, target: u64, route: &Route) {
+        let (mut was_reachable, mut were_open) = (false, false);
         loop {
-            sleep(wakeups::next(interval)).await;
-            let peers = self.peer_ids().into_iter().filter(|id| self.needs_standby(*id));
-            let results = join_all(peers.map(|id| self.connect_standby(id))).await;
-            let before = std::mem::replace(&mut connected, results.iter().flatten().copied().collect());
-            for id in connected.difference(&before) {
-                tracing::info!(remote_peer_id = format!("{id:x}"), "established standby connections with remote peer");
+            // gRPC connections suffice, because framed ones are optional.
+            let probe = |traffic| self.probe_channel(target, traffic);
+            let (heartbeat, log, forward) =
+                futures::join!(probe(Traffic::Heartbeat), probe(Traffic::Log), probe(Traffic::Forward));
+            self.record_probe(target, &heartbeat, was_reachable);
+            let are_open = heartbeat.is_ok() && log.is_ok() && forward.is_ok();
+            if are_open && !were_open {
+                let remote_peer_id = format!("{target:x}");
+                tracing::info!(remote_peer_id, "established standby connections with remote peer");
             }
-            interval = if results.contains(&None) { self.timing.rpc } else { self.timing.inactivity };
+            (was_reachable, were_open) = (heartbeat.is_ok(), are_open);
+            if !are_open {
+                sleep(wakeups::next(self.timing.ping)).await;
+            } else if timeout(wakeups::next(self.timing.inactivity), route.connections.closed()).await.is_ok() {
+                // Limits the rate of probes if connections keep closing.
+                sleep(self.timing.heartbeat).await;
+            }
         }
     }
 
-    /// Probes the peer on each channel, which makes a closed one reconnect. Returns its ID if all are open.
-    async fn connect_standby(&self, target: u64) -> Option<u64> {
-        for traffic in FAILOVER_TRAFFIC {
-            let mut client = PresenceClient::new(self.channel(target, &[], traffic).ok()?);
-            let probe = client.probe(self.request(target, ProbeRequest {}));
-            // Only transport errors have a source. A rejection, as from a release without this RPC, needs a connection.
-            if timeout(self.timing.inactivity, probe).await.ok()?.is_err_and(|status| status.source().is_some()) {
-                return None;
-            }
+    /// Probes the peer, which makes a closed channel reconnect. Returns the round-trip time.
+    async fn probe_channel(&self, target: u64, traffic: Traffic) -> Result<Duration, String> {
+        let channel = self.channel(target, &[], traffic).map_err(|error| error.to_string())?;
+        let started = Instant::now();
+        let response = probe_within(self, target, channel, self.timing.inactivity).await;
+        let Err(status) = response.ok_or("the probe timed out")? else { return Ok(started.elapsed()) };
+        // Only transport errors have a source. A rejection may come from another process that has taken the member's
+        // former address, and would keep the connection open forever.
+        if status.source().is_none() {
+            self.channels.lock().remove(&(target, traffic));
         }
-        Some(target)
+        Err(status.message().to_owned())
+    }
+
+    fn record_probe(&self, target: u64, result: &Result<Duration, String>, was_reachable: bool) {
+        match result {
+            Ok(took) => {
+                self.activity_log.on_contact(target);
+                // The first probe includes the time to connect.
+                if was_reachable {
+                    self.observer.round_trip(target, *took);
+                }
+            }
+            Err(error) if was_reachable => self.activity_log.on_unreachable(target, error),
+            // The peer's own requests may still arrive.
+            Err(error) => self.activity_log.on_failure(target, error),
+        }
     }
 }

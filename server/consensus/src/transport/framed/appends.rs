@@ -1,6 +1,6 @@
 //! The leader's side of an append stream on a framed connection.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use quorate_proto::peer::{AppendRequest, AppendResponse, AppendResponseFrame};
@@ -9,6 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::commits::Demand;
+use super::keepalive::with_pings;
 use super::{APPENDS_PATH, Connection, split};
 use crate::transport::Transport;
 
@@ -18,15 +19,21 @@ pub fn has_response(append: &AppendRequest, is_first: bool) -> bool {
     is_first || !append.entries.is_empty()
 }
 
+/// Returns whether a message is only a ping. Raft doesn't see it, because it would extend the leader lease.
+pub fn is_ping(append: &AppendRequest) -> bool {
+    append.vote.is_none()
+}
+
 /// Sends appends and returns their responses. Dropping them closes the connection.
 pub(crate) fn send(
     connection: Connection,
     appends: impl Stream<Item = AppendRequest> + Send + 'static,
     demand: watch::Sender<Demand>,
+    ping_interval: Duration,
 ) -> impl Stream<Item = Result<AppendResponse, Status>> + Unpin {
     let (reader, writer) = split::<AppendResponseFrame, AppendRequest>(connection);
     // After a write error, reading fails too.
-    let sending = AbortOnDropHandle::new(tokio::spawn(appends.map(Ok).forward(writer)));
+    let sending = AbortOnDropHandle::new(tokio::spawn(with_pings(appends, ping_interval).map(Ok).forward(writer)));
     reader.map(move |frame| {
         let _keep = &sending;
         let AppendResponseFrame { response, has_readers } =

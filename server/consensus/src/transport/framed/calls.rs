@@ -74,10 +74,10 @@ async fn run(connection: Connection, mut calls: mpsc::Receiver<Call>, timing: Ti
     };
     let keep_alive = async {
         loop {
-            tokio::time::sleep(wakeups::next(timing.rpc)).await;
+            tokio::time::sleep(wakeups::next(timing.ping)).await;
             match silent_ticks.fetch_add(1, Ordering::Relaxed) {
                 0 => {}
-                ticks if ticks * timing.rpc >= timing.inactivity => return None,
+                ticks if ticks * timing.ping >= timing.inactivity => return None,
                 // Fails only if a ping is already queued.
                 _ => _ = ping.try_send(()),
             }
@@ -126,10 +126,6 @@ impl Transport {
             let Some(connection) = transport.open_framed(target, CALLS_PATH).await else { return };
             if let Some(upgrade) = transport.upgrades.lock().get_mut(&key) {
                 upgrade.caller = Some(Caller::start(connection, transport.timing));
-            }
-            // Saves the pings of the gRPC connection, which closes once its calls have ended.
-            if !transport.needs_standby(target) {
-                transport.channels.lock().remove(&key);
             }
         });
     }

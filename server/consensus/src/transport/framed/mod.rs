@@ -8,6 +8,7 @@
 pub mod appends;
 pub mod calls;
 pub(crate) mod commits;
+pub(crate) mod keepalive;
 
 use std::io;
 use std::marker::PhantomData;
@@ -32,6 +33,8 @@ use super::wire::MAX_MESSAGE_BYTES;
 
 /// The value of the `Upgrade` header.
 pub const PROTOCOL: &str = "quorate-framed/2";
+/// Set on the upgrade response of a member that accepts pings between appends.
+pub const PINGS_HEADER: &str = "x-quorate-pings";
 pub const APPENDS_PATH: &str = "/quorate/framed/appends";
 pub const CALLS_PATH: &str = "/quorate/framed/calls";
 
@@ -104,7 +107,11 @@ impl Transport {
         request.headers_mut().extend(metadata.into_headers());
 
         let io = Metered::new(connector.connect().await?, self.observer.meter(target));
-        Ok(Box::new(TokioIo::new(switch_protocols(io, request).await?)))
+        let (headers, upgraded) = switch_protocols(io, request).await?;
+        if path == APPENDS_PATH && !headers.contains_key(PINGS_HEADER) {
+            return Err("the peer's release accepts no pings between appends".into());
+        }
+        Ok(Box::new(TokioIo::new(upgraded)))
     }
 }
 
@@ -112,10 +119,13 @@ impl Transport {
 fn switch_protocols(
     io: impl Io + 'static,
     request: http::Request<Empty<Bytes>>,
-) -> BoxFuture<'static, hyper::Result<Upgraded>> {
+) -> BoxFuture<'static, hyper::Result<(http::HeaderMap, Upgraded)>> {
     Box::pin(async move {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
-        let upgraded = async { hyper::upgrade::on(sender.send_request(request).await?).await };
+        let upgraded = async {
+            let response = sender.send_request(request).await?;
+            Ok((response.headers().clone(), hyper::upgrade::on(response).await?))
+        };
         Ok(try_join(upgraded, connection.with_upgrades()).await?.0)
     })
 }

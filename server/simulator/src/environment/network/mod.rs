@@ -87,6 +87,11 @@ impl Network {
         self.0.lock().connections_of(host)
     }
 
+    /// Returns the longest time for which an open connection has carried no data.
+    pub fn longest_idle(&self, now: Time) -> Duration {
+        now.saturating_sub(self.0.lock().oldest_activity().unwrap_or(now))
+    }
+
     pub fn set_link(&self, from: Id, to: Id, link: Link) {
         self.0.lock().set_link(from, to, link);
     }

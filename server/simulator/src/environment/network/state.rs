@@ -117,7 +117,7 @@ impl Endpoint {
             is_open: true,
             arrived: VecDeque::new(),
             unread_bytes: 0,
-            last_arrival: Time::ZERO,
+            last_arrival: kernel::now(),
             is_eof: false,
             is_broken: false,
             reader: None,
@@ -198,6 +198,11 @@ impl State {
     pub(super) fn connections_of(&self, host: Id) -> usize {
         let is_open = |connection: &&Connection| connection.ends.iter().any(|end| end.host == host && end.is_open);
         self.connections.values().filter(is_open).count()
+    }
+
+    pub(super) fn oldest_activity(&self) -> Option<Time> {
+        let open = self.connections.values().filter(|connection| connection.ends.iter().all(|end| end.is_open));
+        open.filter_map(|connection| connection.ends.iter().map(|end| end.last_arrival).max()).min()
     }
 
     fn link(&self, from: Id, to: Id) -> Link {

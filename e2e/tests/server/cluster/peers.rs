@@ -1,0 +1,68 @@
+//! How members reach each other, and what they report about it.
+
+use std::time::Duration;
+
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::member::Member;
+use quorate_e2e::wait::{self, Check};
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Waits until a metric is positive for exactly `peers` peers.
+async fn wait_for_peers(member: &Member, metric: &str, peers: usize) {
+    wait::until(&format!("{metric} for {peers} peers of {}", member.name()), WAIT_TIMEOUT, async || {
+        let (_, metrics) = member.get("/metrics").await?;
+        let found: Vec<_> = metrics.lines().filter(|line| line.starts_with(metric) && !line.ends_with(" 0")).collect();
+        Ok(if found.len() == peers { Check::Ready(()) } else { Check::Pending(format!("{found:?}")) })
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn every_member_has_metrics_of_all_peers() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    for member in cluster.members() {
+        wait_for_peers(member, "etcd_network_active_peers", 2).await;
+        wait_for_peers(member, "etcd_network_peer_round_trip_time_seconds_count", 2).await;
+    }
+    let leader = cluster.leader().await.unwrap();
+    cluster.member((leader + 1) % 3).kill().unwrap();
+    for at in [leader, (leader + 2) % 3] {
+        wait_for_peers(cluster.member(at), "etcd_network_active_peers", 1).await;
+        wait_for_peers(cluster.member(at), "etcd_network_disconnected_peers_total", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn member_serves_while_its_host_name_resolves_to_another_address() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
+    // `127.2` counts as a host name, which libc resolves to 127.0.0.2 without DNS.
+    let url = cluster.member(2).peer_url();
+    let stale = url.replace("127.0.0.1", "127.2");
+    assert_ne!(stale, url);
+    let initial_cluster = cluster.initial_cluster().replace(&url, &stale);
+    cluster.member(2).flag(format!("--initial-advertise-peer-urls={stale}"));
+    (0..3).for_each(|at| cluster.member(at).start(&initial_cluster).unwrap());
+    for at in 0..3 {
+        cluster.member(at).ready().await.unwrap();
+        cluster.member(at).client().await.unwrap().put("key", "", None).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn restart_behind_forwarded_port_does_not_wait_for_election_timeout() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+    let _link = cluster.link(0).await.unwrap();
+    cluster.launch_all().await.unwrap();
+    cluster.kill_all().unwrap();
+    cluster.member(0).flag("--election-timeout=50000");
+    cluster.launch(0).unwrap();
+    wait::until("the end of the duplicate check", WAIT_TIMEOUT, async || {
+        let log = cluster.member(0).running()?.log();
+        Ok(if log.contains("restarting local member") { Check::Ready(()) } else { Check::Pending(log) })
+    })
+    .await
+    .unwrap();
+}

@@ -1,0 +1,97 @@
+//! Tracks the outbound connections to one peer, whichever library owns them.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::FutureExt;
+use futures::channel::oneshot;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub struct Connections {
+    /// Dropping a receiver aborts its connection.
+    open: Mutex<Vec<oneshot::Receiver<()>>>,
+    closed: Arc<Notify>,
+}
+
+impl Connections {
+    pub async fn track<S>(&self, connecting: impl Future<Output = io::Result<S>>) -> io::Result<Tracked<S>> {
+        let (mut registration, receiver) = oneshot::channel();
+        self.open.lock().retain_mut(|connection| connection.now_or_never().is_none());
+        self.open.lock().push(receiver);
+        let stream = tokio::select! {
+            biased;
+            () = registration.cancellation() => Err(aborted()),
+            connected = connecting => connected,
+        }?;
+        Ok(Tracked { stream, registration, closed: self.closed.clone() })
+    }
+
+    /// Fails all connections and connection attempts.
+    pub fn abort(&self) {
+        self.open.lock().clear();
+    }
+
+    /// Completes if a connection has closed since the last call.
+    pub async fn closed(&self) {
+        self.closed.notified().await;
+    }
+}
+
+fn aborted() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the member has restarted at another address")
+}
+
+pub struct Tracked<S> {
+    stream: S,
+    registration: oneshot::Sender<()>,
+    closed: Arc<Notify>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Tracked<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match Pin::new(&mut self.stream).poll_read(cx, buf) {
+            Poll::Pending => self.registration.poll_canceled(cx).map(|()| Err(aborted())),
+            ready => ready,
+        }
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
+    quorate_tls::forward_writes!(stream);
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+impl<S> Drop for Tracked<S> {
+    fn drop(&mut self) {
+        self.closed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn abort_fails_pending_reads_and_connection_attempts() {
+        let (connections, (ours, _theirs)) = (Connections::default(), tokio::io::duplex(1));
+        let mut open = connections.track(ready(Ok(ours))).await.unwrap();
+        let (read, attempt, ()) =
+            futures::join!(open.read_u8(), connections.track::<()>(pending()), async { connections.abort() });
+        assert!(read.is_err() && attempt.is_err());
+        assert!(connections.closed().now_or_never().is_none());
+        drop(open);
+        connections.closed().await;
+    }
+}

@@ -1,0 +1,33 @@
+//! A failover while no connection can be opened, as when DNS is down or the certificates have expired.
+
+use std::time::Duration;
+
+use crate::environment::network::Link;
+use crate::member::Crash;
+use crate::world::World;
+
+/// A NAT or proxy may drop a connection that is idle for longer.
+const MAX_IDLE: Duration = Duration::from_secs(4);
+
+/// Checks that a quiet cluster keeps its connections alive, and that they suffice to replace the leader.
+pub fn fail_over_without_dialing(world: &mut World) -> Result<(), String> {
+    world.workload.clients.stop(&mut world.cluster);
+    if world.wait_for(4 * MAX_IDLE, |world| world.cluster.network.longest_idle(world.cluster.now) > MAX_IDLE)? {
+        return Err(format!("a connection has been idle for more than {MAX_IDLE:?}"));
+    }
+    let (leader, followers) = world.leader_and_followers()?;
+    if followers.len() < 2 {
+        return world.finish_script();
+    }
+    world.cluster.log_fault(format_args!("member {leader} loses power, and the others can't open connections"));
+    for from in &followers {
+        for to in &followers {
+            world.cluster.network.set_link(*from, *to, Link { refuses_connections: true, ..Link::default() });
+        }
+    }
+    world.cluster.crash(leader, Crash::PowerLoss);
+    followers.iter().try_for_each(|host| world.expect_available(*host, "without new connections"))?;
+    world.cluster.network.heal();
+    world.cluster.restart(leader)?;
+    world.finish_script()
+}
