@@ -10,5 +10,6 @@ pub const ACKNOWLEDGED_HEADER: &str = "x-quorate-acknowledged";
 pub const REMOVED_HEADER: &str = "x-quorate-removed";
 /// Header of refused membership changes: the name of a [`RefusalReason`](quorate_proto::peer::RefusalReason).
 pub const REASON_HEADER: &str = "x-quorate-reason";
-/// Header of membership changes: the nonce of the caller's [`ProcessId`](quorate_member::process_id::ProcessId).
+/// Header of membership changes and probes: the nonce of the caller's
+/// [`ProcessId`](quorate_member::process_id::ProcessId).
 pub const PROCESS_HEADER: &str = "x-quorate-process";

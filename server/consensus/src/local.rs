@@ -58,6 +58,7 @@ impl Local {
         let integrity = Arc::new(Integrity::new(identity.member_id, wal.clone(), heartbeats.clone()));
         let timing = Timing::new(options.heartbeat, options.election);
         let transport = Transport::new(identity, timing, options.dial.clone(), options.observer.clone())
+            .with_advertised_urls(&options.advertised_urls)
             .with_integrity(integrity.clone());
 
         Self {

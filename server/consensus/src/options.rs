@@ -27,6 +27,8 @@ pub struct Options {
     /// Peer URLs for a joining member to probe before it has received a membership. They let it learn that it was
     /// removed in the meantime.
     pub seed_urls: Vec<String>,
+    /// `--initial-advertise-peer-urls`.
+    pub advertised_urls: Vec<String>,
     /// Connector to the other members.
     pub dial: Dialer,
     pub observer: Arc<dyn Observer>,

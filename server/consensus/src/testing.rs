@@ -75,6 +75,7 @@ impl Fixture {
             max_request_bytes: 1 << 20,
             snapshot_dir: self.dir.path().to_owned(),
             seed_urls: Vec::new(),
+            advertised_urls: Vec::new(),
             dial: Dialer::default(),
             observer: Arc::new(NoopObserver),
             rules: ReconfigOptions { strict: true, max_learners: 1 },

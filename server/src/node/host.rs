@@ -57,6 +57,11 @@ impl recovery::Host for Host<'_> {
         own_address::listens_at(url, &self.config.listen_peer_urls).await
     }
 
+    async fn serve_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+        let Some(sockets) = self.sockets else { return work.await };
+        sockets.serve_peers_during(process_id, work).await
+    }
+
     async fn serve_during<T>(&self, reason: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
         let Some(sockets) = self.sockets else { return work.await };
         let work = sockets.serve_during(self.config, self.metrics, Waiting::Replacement { reason }, work);

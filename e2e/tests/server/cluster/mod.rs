@@ -6,6 +6,7 @@ pub(crate) mod framed;
 pub(crate) mod late_delivery;
 pub(crate) mod latency;
 pub(crate) mod members;
+mod peers;
 pub(crate) mod priority;
 pub(crate) mod removal;
 mod serializable;

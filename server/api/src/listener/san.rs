@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_tls::peer::SubjectAltNames;
 
 pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String> {
@@ -17,13 +18,15 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
         return Err(format!("x509: certificate is valid for {}, not {remote}", ips.join(", ")));
     }
     let mut failures = Vec::new();
+    // Concurrent, because a certificate that all members share has many names, and each lookup may be slow.
+    let mut lookups = FuturesUnordered::new();
     for name in names.dns.iter().filter(|name| !name.starts_with("*.")) {
-        match tokio::net::lookup_host((name.as_str(), 0)).await {
-            Ok(mut found) => {
-                if found.any(|address| address.ip().to_canonical() == remote) {
-                    return Ok(());
-                }
-            }
+        lookups.push(async move { (name, quorate_tls::lookup(name, 0).await) });
+    }
+    while let Some((name, result)) = lookups.next().await {
+        match result {
+            Ok(found) if found.iter().any(|address| address.ip().to_canonical() == remote) => return Ok(()),
+            Ok(_) => {}
             Err(error) => failures.push(format!("{name}: {error}")),
         }
     }

@@ -5,6 +5,7 @@ mod framed;
 pub(crate) mod snapshot;
 
 use std::any::Any;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Instant;
 
@@ -69,6 +70,11 @@ impl<'a> PeerHandler<'a> {
             self.0.local().integrity.leader_terms.record(leader, term);
             self.0.local().transport.activity_log().on_contact(leader);
         }
+    }
+
+    /// Records the source address of a member's probe.
+    pub fn record_probe(self, from: u64, ip: IpAddr, headers: &tonic::metadata::MetadataMap) {
+        self.0.local().transport.on_probe(from, ip, headers);
     }
 
     /// Decodes a vote or pre-vote request, and records the sender's last log position.

@@ -215,7 +215,7 @@ impl Campaigner {
                 return false;
             }
         }
-        !urls.is_empty()
+        !urls.is_empty() && !self.local.transport.has_stale_dns(member)
     }
 }
 

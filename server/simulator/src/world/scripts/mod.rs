@@ -4,6 +4,7 @@
 //! run with WAN latencies ([`wan`]) and matching timing flags, so scripts measure time in election timeouts.
 
 mod catch_up;
+mod connections;
 mod duplicate_member;
 mod force_new_cluster;
 mod membership;
@@ -39,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// votes.
 const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 
-const SCRIPTS: [Script; 15] = [
+const SCRIPTS: [Script; 16] = [
     Script::new("wan-faults", Setup::Wan, wan::survive_faults),
     Script::new("leader-priorities", Setup::Wan, priorities::follow_priorities),
     Script::new("transient-storage-outage", Setup::Wan, storage::cluster_wide_outage),
@@ -53,6 +54,7 @@ const SCRIPTS: [Script; 15] = [
     Script::new("returning-follower", Setup::Lan, catch_up::return_after_outage),
     Script::new("lost-first-snapshot", Setup::Lan, catch_up::lose_first_snapshot),
     Script::new("crash-after-snapshot", Setup::Lan, catch_up::crash_after_snapshot),
+    Script::new("no-new-connections", Setup::Lan, connections::fail_over_without_dialing),
     Script::new("torn-writes", Setup::Lan, torn_writes::lose_power_during_writes),
     Script::new("failed-transfer", Setup::Lan, transfer::regain_leadership),
 ];
