@@ -128,7 +128,7 @@ impl Engine for MixedEngine {
         if change == Change::Remove(raft.identity().member_id)
             && let Some(successor) = self.successor()
         {
-            raft.move_leader(successor, self.timing.rpc).await?;
+            raft.move_leader(successor, raft.request_timeout()).await?;
         }
         let id = raft.next_request_id();
         let data = encode_change(id, &change, &raft.status().members).ok_or(ChangeRefusal::NotFound)?;

@@ -18,7 +18,10 @@ impl Raft {
         let is_due = self.idle_ticks >= timeout && random.is_multiple_of(2 * timeout - self.idle_ticks);
         let is_sole_voter = matches!(self.role, Role::Follower { .. }) && self.voters().iter().eq([&self.settings.id]);
         if is_due || is_sole_voter {
-            (self.role, self.idle_ticks) = (Role::Follower { leader: 0 }, 0);
+            self.idle_ticks = 0;
+            if let Role::Follower { leader } = &mut self.role {
+                *leader = 0;
+            }
             self.campaign(self.settings.pre_vote, &Bytes::new());
         }
     }
@@ -34,10 +37,13 @@ impl Raft {
             return;
         }
         let (term, last) = (self.term + 1, self.log.last());
-        if !is_pre_vote {
+        self.role = if is_pre_vote {
+            let votes = if let Role::Candidate { votes, .. } = &mut self.role { votes.take() } else { None };
+            Role::Candidate { votes, pre_votes: Some(BTreeSet::new()) }
+        } else {
             self.save_vote(term, id);
-        }
-        self.role = Role::Candidate { is_pre_vote, granted: BTreeSet::new() };
+            Role::Candidate { votes: Some(BTreeSet::new()), pre_votes: None }
+        };
         for voter in voters {
             let request = self.message(if is_pre_vote { Kind::PreVote } else { Kind::Vote }, voter);
             let request = Message { term, log_term: last.term, index: last.index, context: context.clone(), ..request };
@@ -83,13 +89,15 @@ impl Raft {
     /// Counts a granted vote. A candidate that loses just waits for a leader or for its next timeout.
     pub(super) fn on_vote_response(&mut self, response: &Message) {
         let voters = self.voters();
-        let Role::Candidate { is_pre_vote, granted } = &mut self.role else { return };
-        let expected = if *is_pre_vote { (Kind::PreVoteResp, self.term + 1) } else { (Kind::VoteResp, self.term) };
-        if (response.kind(), response.term) == expected
+        let Role::Candidate { votes, pre_votes } = &mut self.role else { return };
+        let is_pre_vote = response.kind() == Kind::PreVoteResp;
+        let (granted, term) = if is_pre_vote { (pre_votes, self.term + 1) } else { (votes, self.term) };
+        if response.term == term
+            && let Some(granted) = granted
             && granted.insert(response.from)
             && 2 * voters.intersection(granted).count() > voters.len()
         {
-            if *is_pre_vote { self.campaign(false, &Bytes::new()) } else { self.become_leader() }
+            if is_pre_vote { self.campaign(false, &Bytes::new()) } else { self.become_leader() }
         }
     }
 }

@@ -56,9 +56,11 @@ enum Role {
     Follower {
         leader: u64,
     },
+    /// Has the grants of what it has requested. A pre-vote for the next term doesn't end the election of this one,
+    /// because a voter's fsync may take longer than the election timeout.
     Candidate {
-        is_pre_vote: bool,
-        granted: BTreeSet<u64>,
+        votes: Option<BTreeSet<u64>>,
+        pre_votes: Option<BTreeSet<u64>>,
     },
     Leader(Leader),
 }
@@ -221,6 +223,8 @@ impl Raft {
     fn save_vote(&mut self, term: u64, vote: u64) {
         debug_assert!(term > self.term || term == self.term && self.vote == 0, "a member votes once in a term");
         (self.term, self.vote, self.idle_ticks) = (term, vote, 0);
+        // A new term and the vote in it need only one fsync.
+        self.actions.pop_if(|action| matches!(action, Action::SaveVote { .. }));
         self.actions.push(Action::SaveVote { term, vote });
     }
 

@@ -1,5 +1,7 @@
 //! Passes commands, network events and ticks to Raft.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_member::takeover::TakeoverState;
 use quorate_wal::{Entry, EntryKind};
@@ -8,6 +10,12 @@ use tokio::time::Instant;
 use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::{Event, PeerInfo};
+
+/// Election timeouts that a leader's store may spend on one batch.
+const STALL_TIMEOUTS: u32 = 3;
+/// The same before the leader has applied an entry of its term.
+const NEW_LEADER_STALL_TIMEOUTS: u32 = 30;
+const MAX_STALL_DOUBLINGS: u32 = 6;
 
 impl Driver {
     pub(super) fn on_command(&mut self, command: Command) {
@@ -39,6 +47,8 @@ impl Driver {
                 Kind::Prop => message.entries.into_iter().for_each(|entry| self.on_proposal(entry_from_wire(entry))),
                 // Useless without its database.
                 Kind::Snap => {}
+                // Its sender has timed out waiting for this election, and would depose the winner.
+                Kind::PreVote if self.after_sync.is_syncing_vote() => {}
                 _ => self.raft.step(message),
             },
             Event::Snapshot(message, snapshot) => {
@@ -57,7 +67,11 @@ impl Driver {
     }
 
     pub(super) async fn on_tick(&mut self) -> Result<(), Error> {
-        self.raft.tick(rand::random());
+        // The election timeout starts once the vote is durable, as in etcd. A leader's vote always is.
+        if !self.after_sync.is_syncing_vote() {
+            self.raft.tick(rand::random());
+        }
+        self.transfer_if_stalled();
         let (options, log) = (self.startup.options(), self.raft.log());
         self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
         self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
@@ -67,6 +81,27 @@ impl Driver {
             self.start_flushing(options.catchup_entries);
         }
         self.follow_etcd_version().await
+    }
+
+    /// A leader whose store has stalled still commits, but can't renew or expire leases, or change the membership.
+    ///
+    /// etcd's protocol doesn't show what the followers have applied. So that the leadership doesn't circle while all
+    /// stores are slow, a new leader waits longer, and each transfer doubles this member's wait.
+    fn transfer_if_stalled(&mut self) {
+        let (options, log) = (self.startup.options(), self.raft.log());
+        // The job that watches the disks decides about a full one.
+        let is_waiting = self.raft.is_leader() && !self.applying.is_empty() && !self.handle.has_full_disk();
+        self.stalled_for = if is_waiting { self.stalled_for + options.heartbeat } else { Duration::ZERO };
+        let is_new_leader = log.term_of(log.applied()) != Some(self.raft.term());
+        let timeouts = if is_new_leader { NEW_LEADER_STALL_TIMEOUTS } else { STALL_TIMEOUTS } << self.stall_doublings;
+        if self.stalled_for > options.election * timeouts
+            && let Some(successor) = self.handle.engine().successor()
+        {
+            tracing::warn!(to = format!("{successor:x}"), "transferring leadership because the store has stalled");
+            self.stalled_for = Duration::ZERO;
+            self.stall_doublings = MAX_STALL_DOUBLINGS.min(self.stall_doublings + 1);
+            self.raft.transfer_leadership(successor);
+        }
     }
 
     /// etcd drops a proposal that it can't append, and its client waits for a timeout. This member tries again.

@@ -2,6 +2,7 @@
 //! ([`output`]). Applying, fsyncing and flushing run concurrently, so that they delay no heartbeat.
 
 mod finalize;
+mod heartbeats;
 mod input;
 mod output;
 mod requests;
@@ -11,8 +12,10 @@ mod sync;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use heartbeats::Heartbeats;
 use quorate_consensus::{self as consensus, Handle, Startup, Status, Timing};
 use quorate_format::error_chain;
 use quorate_format::position::Position;
@@ -111,6 +114,9 @@ struct Driver {
     deferred: VecDeque<(Instant, Entry)>,
     /// At most one batch.
     applying: JoinSet<Result<Outcomes, Error>>,
+    /// How long this leader has waited for that batch.
+    stalled_for: Duration,
+    stall_doublings: u32,
     /// Each returns the index through which to purge the log.
     flushing: JoinSet<Result<u64, Error>>,
     /// The applied index at the start of the last flush.
@@ -206,6 +212,8 @@ fn spawn(
         after_sync: SyncQueue::default(),
         deferred: VecDeque::new(),
         applying: JoinSet::new(),
+        stalled_for: Duration::ZERO,
+        stall_doublings: 0,
         flushing: JoinSet::new(),
         snapshot_index: store.flushed().index,
         is_flush_due: store.flushed() < store.applied(),
@@ -250,12 +258,15 @@ impl Driver {
         commands: &mut mpsc::Receiver<Command>,
         mut events: mpsc::Receiver<Event>,
     ) -> Result<Exit, Error> {
-        let mut ticks = tokio::time::interval(self.startup.options().heartbeat);
+        let &consensus::Options { heartbeat: interval, election, .. } = self.startup.options();
+        let heartbeats =
+            Heartbeats { handle: self.handle.clone(), transport: self.transport.clone(), interval, election };
+        let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut new_commands, mut new_events) = (Vec::new(), Vec::new());
         loop {
             tokio::select! {
-                _ = ticks.tick() => self.on_tick().await?,
+                _ = ticks.tick() => heartbeats.during(self.on_tick()).await?,
                 1.. = commands.recv_many(&mut new_commands, QUEUE_CAPACITY) => {
                     new_commands.drain(..).for_each(|command| self.on_command(command));
                 }
@@ -269,7 +280,7 @@ impl Driver {
                 Some(index) = self.flushing.join_next() => self.purge(index??).await?,
             }
             self.retry_deferred();
-            self.perform_actions(None).await?;
+            heartbeats.during(self.perform_actions(None)).await?;
             match self.exit.take().or(self.raft.log().finalized().map(Exit::Finalized)) {
                 // Record it before the streams close, so that peers learn it when they reconnect.
                 Some(exit @ Exit::Finalized(entry)) => {

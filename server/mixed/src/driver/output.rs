@@ -1,5 +1,7 @@
 //! Performs Raft's actions, applies its committed entries, and publishes its state.
 
+use std::time::Duration;
+
 use quorate_consensus::{self as consensus, Status};
 use quorate_raft::Action;
 use quorate_store::PreparedSnapshot;
@@ -46,7 +48,8 @@ impl Driver {
         let wal = &self.storage.wal;
         match action {
             Action::SaveVote { term, vote } => {
-                wal.save_state(HardState { term, vote, ..HardState::default() }, self.after_sync.callback()).await?;
+                wal.save_state(HardState { term, vote, ..HardState::default() }, self.after_sync.vote_callback())
+                    .await?;
             }
             Action::Append(entries) => {
                 if let Some(first) = entries.first().filter(|first| first.position.index <= wal.last().index) {
@@ -96,6 +99,7 @@ impl Driver {
     }
 
     pub(super) fn on_applied(&mut self, outcomes: Outcomes) -> Result<(), Error> {
+        self.stalled_for = Duration::ZERO;
         let applied = self.storage.store.applied();
         let members = self.storage.members()?;
         // Recovery and `etcdutl` read the members from the store alone.

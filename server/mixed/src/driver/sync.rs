@@ -15,6 +15,8 @@ pub struct SyncQueue {
     /// The numbers of WAL commands so far, and of the durable ones. The WAL completes them in order.
     issued: u64,
     durable: watch::Sender<u64>,
+    /// The number of the last command that saves a vote.
+    last_vote: u64,
     waiting: VecDeque<(u64, Message)>,
 }
 
@@ -28,6 +30,16 @@ impl SyncQueue {
                 durable.send_replace(number);
             }
         }
+    }
+
+    /// Like [`callback`](Self::callback), for a command that saves a vote.
+    pub fn vote_callback(&mut self) -> impl FnOnce(io::Result<()>) + Send + use<> {
+        self.last_vote = self.issued + 1;
+        self.callback()
+    }
+
+    pub fn is_syncing_vote(&self) -> bool {
+        *self.durable.borrow() < self.last_vote
     }
 
     pub fn push(&mut self, message: Message) {
