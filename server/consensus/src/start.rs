@@ -88,7 +88,8 @@ impl Startup {
         let local = self.local.clone();
         let log = LogStore::new(local.wal.clone()).with_store(local.store.clone());
         let machine = self.replay(&log, writer).await.map_err(StartError::Replay)?;
-        let (forwarded, apply_failure) = (machine.forwarded(), machine.failure());
+        let (forwarded, apply_failure, is_checkpointing) =
+            (machine.forwarded(), machine.failure(), machine.is_checkpointing());
         let was_leader = local.wal.state().is_some_and(|state| state.vote_committed && state.vote == member_id);
 
         let raft = Arc::new(Adapter::start(&self.options, local.transport.clone(), log, machine).await?);
@@ -102,7 +103,7 @@ impl Startup {
 
         let proposer = Proposer::start(raft.clone(), local.clone(), forwarded);
         let reads = Arc::new(ReadIndex::new(raft.clone(), local.clone()));
-        let transfers = Arc::new(Transfers::new(raft.clone(), local.clone()));
+        let transfers = Arc::new(Transfers::new(raft.clone(), local.clone(), is_checkpointing));
         let members = Arc::new(Reconfigurator::new(raft.clone(), local.clone(), reads.clone()));
         let seed_urls = self.options.seed_urls.clone();
         let monitor =
@@ -123,7 +124,7 @@ impl Startup {
         check_reported_terms(&handle);
         campaign::start(&native.campaigner, heartbeat, election);
         snapshot_schedule::start(&native.raft, &native.local, self.options.snapshot_count);
-        transfer::follow_priorities(&native.transfers, &handle, election);
+        transfer::seek_better_leader(&native.transfers, &handle, election);
         campaign::query_peer_logs(&native.campaigner, others, was_leader);
         Ok(handle)
     }

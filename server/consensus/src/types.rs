@@ -7,12 +7,14 @@
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder, leader_id_std};
+use openraft::impls::{BoxedErrorSource, InlineBatch, leader_id_std};
+use openraft::raft::responder::Responder;
 use openraft::vote::RaftLeaderId;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{OptionalSend, RaftTypeConfig};
 use quorate_format::position::Position;
 use quorate_store::apply;
+use tokio::sync::oneshot;
 
 /// Type parameters of openraft. With the standard leader ID, a term has only one leader, so that the term is monotonic,
 /// as in etcd.
@@ -33,7 +35,7 @@ impl RaftTypeConfig for TypeConfig {
     type Entry = openraft::Entry<CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = openraft::TokioRuntime;
     type Responder<T>
-        = OneshotResponder<Self, T>
+        = WriteResponder<T>
     where
         T: OptionalSend + 'static;
     type Batch<T>
@@ -70,6 +72,38 @@ impl fmt::Display for Proposal {
 /// The result of applying an entry, for the member that proposed it. `None` for blank and membership entries.
 #[derive(Debug)]
 pub struct Reply(pub Option<apply::Outcome>);
+
+/// Tells a write's proposer its result, or `None` as soon as it is committed if `ends_at_commit` is set.
+pub struct WriteResponder<T> {
+    sender: Option<oneshot::Sender<Option<T>>>,
+    ends_at_commit: bool,
+}
+
+impl<T> WriteResponder<T> {
+    pub fn new(ends_at_commit: bool) -> (Self, oneshot::Receiver<Option<T>>) {
+        let (sender, receiver) = oneshot::channel();
+        (Self { sender: Some(sender), ends_at_commit }, receiver)
+    }
+
+    fn send(&mut self, result: Option<T>) {
+        if let Some(sender) = self.sender.take() {
+            // The proposer may have stopped waiting.
+            let _ = sender.send(result);
+        }
+    }
+}
+
+impl<T: Send + 'static> Responder<TypeConfig, T> for WriteResponder<T> {
+    fn on_commit(&mut self, _: LogId) {
+        if self.ends_at_commit {
+            self.send(None);
+        }
+    }
+
+    fn on_complete(mut self, result: T) {
+        self.send(Some(result));
+    }
+}
 
 /// A member's data in the membership, besides its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -23,6 +23,9 @@ pub fn config(options: &Options) -> Result<Config, StartError> {
         // Affects only the campaign after a failed leadership transfer, which must end this leader's term.
         enable_pre_vote: Some(false),
         max_payload_entries: 4096,
+        // Commits that wait for the store, without their entries. Beyond this, openraft stops heartbeats and votes. A
+        // busy leader with a hung store would reach the default before it can transfer its leadership.
+        state_machine_channel_size: Some(64 << 10),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.catchup_entries,
         purge_batch_size: options.purge_batch,

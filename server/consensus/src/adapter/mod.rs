@@ -11,7 +11,6 @@ use bytes::Bytes;
 use futures::Stream;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, LinearizableReadError, RaftError};
-use openraft::impls::OneshotResponder;
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, Precondition, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
@@ -22,7 +21,8 @@ use openraft::{ChangeMembers, Instant as _, Raft, ReadPolicy};
 use quorate_format::position::Position;
 use quorate_store::apply;
 use role::RoleWatch;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use crate::error::{Error, StartError};
 use crate::membership::change::Refusal;
@@ -31,7 +31,7 @@ use crate::storage::checkpoint::{Snapshot, SnapshotDir};
 use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::StateMachine;
 use crate::transport::NO_MEMBER;
-use crate::types::{self, LogId, Peer, Proposal, Reply, StoredMembership, TypeConfig, Vote};
+use crate::types::{self, LogId, Peer, Proposal, Reply, StoredMembership, TypeConfig, Vote, WriteResponder};
 
 /// The error of an openraft instance that has stopped.
 pub type Stopped = Fatal<TypeConfig>;
@@ -44,6 +44,7 @@ impl From<Stopped> for Error {
 
 pub struct Adapter {
     raft: Raft<TypeConfig, StateMachine>,
+    vote_synced: watch::Receiver<Instant>,
 }
 
 impl Adapter {
@@ -53,9 +54,10 @@ impl Adapter {
         log: LogStore,
         machine: StateMachine,
     ) -> Result<Self, StartError> {
+        let vote_synced = log.vote_synced();
         let raft =
             Raft::new(options.identity.member_id, Arc::new(config::config(options)?), transport, log, machine).await;
-        Ok(Self { raft: raft.map_err(|error| StartError::Start(error.to_string()))? })
+        Ok(Self { raft: raft.map_err(|error| StartError::Start(error.to_string()))?, vote_synced })
     }
 
     pub fn watch_role(&self) -> RoleWatch {
@@ -79,12 +81,13 @@ impl Adapter {
         self.raft.with_raft_state(|state| (*state.vote_ref(), state.membership_state.effective().clone())).await
     }
 
-    /// Returns this member's vote, and the time since it voted or last heard from its leader.
+    /// Returns this member's vote, and the time since that became durable or the member last heard from its leader.
     pub async fn own_vote(&self) -> Result<(Vote, Duration), Stopped> {
         let read_state = |state: &openraft::RaftState<TypeConfig>| {
             (*state.vote_ref(), state.vote_last_modified().map(|modified| modified.elapsed()).unwrap_or_default())
         };
-        self.raft.with_raft_state(read_state).await
+        let (vote, since_modified) = self.raft.with_raft_state(read_state).await?;
+        Ok((vote, since_modified.min(self.vote_synced.borrow().elapsed())))
     }
 
     pub fn committed(&self) -> u64 {
@@ -140,16 +143,27 @@ impl Adapter {
     ///
     /// After `NotLeader`, the request never entered the log. After `LeaderFailed`, it may or may not be committed.
     pub async fn append(&self, data: Bytes, in_term: Option<u64>) -> Result<apply::Response, Error> {
-        let (responder, decided) = OneshotResponder::new_pair();
+        let (responder, decided) = WriteResponder::new(false);
         match in_term.map(|term| CommittedLeaderId::new(term.saturating_sub(1))) {
             Some(leader) => self.raft.write(Proposal(data)).with_leader(leader).responder(responder).await?,
             None => self.raft.client_write_ff(Proposal(data), Some(responder)).await?,
         }
-        match decided.await.map_err(|_| Error::Stopped)?.map(|response| response.data) {
+        match decided.await.ok().flatten().ok_or(Error::Stopped)?.map(|response| response.data) {
             Ok(Reply(Some(outcome))) => Ok(outcome?),
             Err(ClientWriteError::ForwardToLeader(_)) => Err(Error::NotLeader),
             // The entry was discarded. The other cases don't occur for a request.
             Ok(Reply(None)) | Err(_) => Err(Error::LeaderFailed),
+        }
+    }
+
+    /// Like [`append`](Self::append), but returns once the request is committed, even if this member's store hangs.
+    pub async fn commit(&self, data: Bytes) -> Result<(), Error> {
+        let (responder, decided) = WriteResponder::new(true);
+        self.raft.client_write_ff(Proposal(data), Some(responder)).await?;
+        match decided.await.map_err(|_| Error::Stopped)? {
+            None | Some(Ok(_)) => Ok(()),
+            Some(Err(ClientWriteError::ForwardToLeader(_))) => Err(Error::NotLeader),
+            Some(Err(_)) => Err(Error::LeaderFailed),
         }
     }
 
@@ -275,8 +289,13 @@ impl Adapter {
         self.raft.vote(request).await.map_err(stopped)
     }
 
+    /// Rejects a request that arrives during a vote's fsync. Its sender has timed out waiting for that election, and
+    /// would depose the winner.
     pub async fn on_pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, Stopped> {
-        self.raft.pre_vote(request).await.map_err(stopped)
+        let arrived = Instant::now();
+        let mut response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        response.vote_granted &= *self.vote_synced.borrow() <= arrived;
+        Ok(response)
     }
 
     pub async fn on_transfer(

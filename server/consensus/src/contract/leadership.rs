@@ -160,3 +160,26 @@ async fn removed_leader_steps_down_shortly_after_commit() {
     assert!(member.raft.matched().is_none());
     assert!(matches!(member.put(1).await, Err(Error::NotLeader)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn fsync_of_vote_delays_election_timer_and_fails_pre_votes() {
+    let member = Member::start(VOTERS, true).await;
+    let request = |term| VoteRequest::new(types::vote(term, PEER_ID, false).unwrap(), first_append().last_log_id());
+    sleep(MARGIN).await;
+    quorate_machine::threads::simulate(|| 3 * LEASE);
+    timeout(LEASE, member.raft.on_vote(request(TERM), false)).await.unwrap_err();
+    assert!(!member.raft.on_pre_vote(request(TERM + 1)).await.unwrap().vote_granted);
+    assert!(member.raft.own_vote().await.unwrap().1 < MARGIN);
+    assert!(member.raft.on_pre_vote(request(TERM + 1)).await.unwrap().vote_granted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_votes_count_during_next_pre_vote() {
+    let member = Member::start(VOTERS, true).await;
+    member.script.send_modify(|script| script.round_trip = 3 * LEASE);
+    member.raft.campaign(false).await.unwrap();
+    sleep(2 * LEASE).await;
+    member.raft.campaign(true).await.unwrap();
+    sleep(4 * LEASE).await;
+    assert_eq!(member.term_and_leader(), (2, OWN_ID));
+}

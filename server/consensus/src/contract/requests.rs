@@ -133,3 +133,15 @@ async fn last_applied_advances_only_after_apply_has_returned() {
     assert_eq!(member.store.applied(), blank);
     timeout(LEASE, member.raft.applied_beyond(TERM)).await.unwrap_err();
 }
+
+#[tokio::test(start_paused = true)]
+async fn commits_are_reported_while_store_hangs() {
+    let member = Member::leader(VOTERS).await;
+    let applied = member.store.applied();
+    member.stall_store().await;
+    // More than openraft's default queue holds.
+    for _ in 0..1200 {
+        timeout(LEASE, member.raft.commit(put_request(1))).await.unwrap().unwrap();
+    }
+    assert_eq!(member.store.applied(), applied);
+}

@@ -127,6 +127,17 @@ impl Member {
         in_time(self.raft.append(put_request(value_bytes), None)).await
     }
 
+    /// Makes this leader's store hang on a put. The WAL isn't affected.
+    pub async fn stall_store(&self) {
+        // The put is committed well after its fsync, so only its apply gets the latency.
+        self.script.send_modify(|script| script.round_trip = 2 * MARGIN);
+        timeout(MARGIN, self.put(1)).await.unwrap_err();
+        threads::simulate(|| Duration::from_secs(3600));
+        sleep(2 * HEARTBEAT).await;
+        threads::simulate(|| Duration::from_millis(1));
+        self.script.send_modify(|script| script.round_trip = Duration::ZERO);
+    }
+
     /// Returns the times of the RPCs of one kind to [`PEER_ID`].
     pub fn sent(&self, kind: Rpc) -> Vec<Instant> {
         self.script.borrow().sent.iter().filter(|(rpc, _)| *rpc == kind).map(|(_, at)| *at).collect()

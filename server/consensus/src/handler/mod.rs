@@ -216,10 +216,12 @@ impl<'a> PeerHandler<'a> {
     pub async fn transfer_leader(self, request: peer::TransferLeaderRequest) -> Result<(), PeerError> {
         let request = wire::transfer_request_from_wire(request)?;
         self.native()?.transfers.current_preference().on_transfer(*request.to_node_id(), Instant::now());
-        match self.native()?.raft.on_transfer(request).await.map_err(stopped)? {
-            Ok(()) => Ok(()),
-            Err(refused) => Err(stopped(refused)),
+        let (leader, target) = (*request.from_leader(), *request.to_node_id());
+        self.native()?.raft.on_transfer(request).await.map_err(stopped)?.map_err(stopped)?;
+        if target == self.0.identity().member_id {
+            tokio::spawn(self.native()?.campaigner.clone().announce_slow_campaign(leader));
         }
+        Ok(())
     }
 
     /// Serves a peer's membership change request. `nonce` identifies the requesting process.
@@ -260,14 +262,14 @@ impl<'a> PeerHandler<'a> {
         Ok(peer::SnapshotResponse { vote: Some(wire::vote_to_wire(&vote)) })
     }
 
-    /// Appends requests that another member has received from its clients.
+    /// Commits requests that another member has received from its clients. It gets the results from its own store.
     pub async fn propose(self, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, PeerError> {
         let raft = &self.native()?.raft;
-        let appends = request.requests.into_iter().map(|data| raft.append(data, None));
+        let appends = request.requests.into_iter().map(|data| raft.commit(data));
         let mut response = peer::ProposeResponse::default();
         for result in futures::future::join_all(appends).await {
             response.push_outcomes(match result {
-                Ok(_) | Err(Error::Refused(_)) => peer::ProposeOutcome::Applied,
+                Ok(()) => peer::ProposeOutcome::Applied,
                 Err(Error::NotLeader) => peer::ProposeOutcome::NotLeader,
                 Err(Error::LeaderFailed) => peer::ProposeOutcome::Unknown,
                 Err(error) => return Err(error.into()),

@@ -12,6 +12,8 @@ use openraft::{EntryPayload, OptionalSend};
 use quorate_machine::{mark, threads};
 use quorate_store::Store;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::membership::convert;
 use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
@@ -25,13 +27,19 @@ const MAX_QUEUED_REQUEST_BYTES: usize = 32 << 10;
 #[derive(Clone)]
 pub struct LogStore {
     wal: Wal,
+    vote_synced: watch::Sender<Instant>,
     /// Only for assertions.
     store: Option<Store>,
 }
 
 impl LogStore {
     pub fn new(wal: Wal) -> Self {
-        Self { wal, store: None }
+        Self { wal, vote_synced: watch::Sender::new(Instant::now()), store: None }
+    }
+
+    /// Returns the time at which the last vote became durable. openraft handles no message during that fsync.
+    pub fn vote_synced(&self) -> watch::Receiver<Instant> {
+        self.vote_synced.subscribe()
     }
 
     /// Lets debug builds assert that `store` has flushed an entry before it is purged.
@@ -172,7 +180,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         );
         let (done, saved) = completion();
         self.wal.save_state(state, done).await.map_err(io::Error::other)?;
-        if is_same_vote { Ok(()) } else { saved.await }
+        if !is_same_vote {
+            saved.await?;
+            self.vote_synced.send_replace(Instant::now());
+        }
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -144,6 +144,7 @@ pub struct StateMachine {
     snapshot_dir: PathBuf,
     /// Position and membership of the newest snapshot. `None` until one is taken or installed after the start.
     snapshot: Arc<Mutex<Option<SnapshotMeta>>>,
+    is_checkpointing: watch::Sender<bool>,
 }
 
 impl StateMachine {
@@ -156,7 +157,8 @@ impl StateMachine {
         let (store, failure) = (writer.store(), watch::Sender::new(None));
         let publisher = Arc::new(Publisher { forwarded: Arc::default(), applied, failure, observer });
         let applier = DedicatedThread::start("apply", Applier { writer, members: members(&store)? })?;
-        Ok(Self { store, log: None, applier, publisher, snapshot_dir, snapshot: Arc::default() })
+        let is_checkpointing = watch::Sender::new(false);
+        Ok(Self { store, log: None, applier, publisher, snapshot_dir, snapshot: Arc::default(), is_checkpointing })
     }
 
     pub fn forwarded(&self) -> Arc<ForwardedProposals> {
@@ -166,6 +168,11 @@ impl StateMachine {
     /// Returns the fatal error of a detached request. openraft learns of it only with its next call.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.publisher.failure.subscribe()
+    }
+
+    /// Returns whether applies wait for the checkpoint that a follower needs.
+    pub fn is_checkpointing(&self) -> watch::Receiver<bool> {
+        self.is_checkpointing.subscribe()
     }
 
     #[cfg(test)]
@@ -314,7 +321,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // openraft calls this at startup, when there is no snapshot yet, and whenever a follower needs one. The
         // follower gets a fresh checkpoint, to minimize the entries it must replay afterwards.
         let Some(newest) = self.snapshot.lock().clone() else { return Ok(None) };
+        self.is_checkpointing.send_replace(true);
         let copied = self.get_snapshot_builder().await.checkpoint().await;
+        self.is_checkpointing.send_replace(false);
         Ok(Some(copied.unwrap_or_else(|error| {
             tracing::error!(
                 error = &error as &dyn std::error::Error,

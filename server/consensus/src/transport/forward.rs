@@ -5,21 +5,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_machine::mark;
 use quorate_proto::peer::{ProposeOutcome, ProposeRequest};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::Transport;
 use crate::status::Status;
 
-/// Maximum number of queued proposals. A full queue applies backpressure.
+/// Limits of the queued proposals. A full queue applies backpressure. A larger proposal fits only into an empty queue.
 const QUEUE_CAPACITY: usize = 16 << 10;
+const QUEUE_BYTES: usize = 16 << 20;
 /// Size limits of one batch.
 const MAX_BATCH_PROPOSALS: usize = 1024;
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// Maximum number of concurrent Propose RPCs. Each lasts until its proposals are applied.
+/// Maximum number of concurrent Propose RPCs. Each lasts until its proposals are committed.
 pub const MAX_RPCS_IN_FLIGHT: usize = 64;
 
 pub struct Forwarder {
     queue: mpsc::Sender<QueuedProposal>,
+    free_bytes: Arc<Semaphore>,
 }
 
 struct QueuedProposal {
@@ -27,6 +29,7 @@ struct QueuedProposal {
     data: Bytes,
     /// Dropped without a result if the RPC failed and the outcome is unknown.
     decided: oneshot::Sender<ProposeOutcome>,
+    _bytes: OwnedSemaphorePermit,
 }
 
 impl Forwarder {
@@ -34,13 +37,14 @@ impl Forwarder {
     pub fn start(transport: Transport, status: watch::Receiver<Status>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(run(Arc::new(transport), status, waiting));
-        Self { queue }
+        Self { queue, free_bytes: Arc::new(Semaphore::new(QUEUE_BYTES)) }
     }
 
     /// Forwards one proposal. Returns `None` if the RPC failed, so that the outcome is unknown.
     pub async fn send(&self, leader: u64, data: Bytes) -> Option<ProposeOutcome> {
         let (decided, decision) = oneshot::channel();
-        self.queue.send(QueuedProposal { leader, data, decided }).await.ok()?;
+        let bytes = self.free_bytes.clone().acquire_many_owned(data.len().min(QUEUE_BYTES) as u32).await.ok()?;
+        self.queue.send(QueuedProposal { leader, data, decided, _bytes: bytes }).await.ok()?;
         decision.await.ok()
     }
 }
@@ -65,6 +69,11 @@ async fn run(transport: Arc<Transport>, status: watch::Receiver<Status>, mut wai
                 }
                 Err(_) => break,
             }
+        }
+        // Proposals whose clients have given up would only delay the others.
+        batch.retain(|proposal| !proposal.decided.is_closed());
+        if batch.is_empty() {
+            continue;
         }
         let (transport, status) = (transport.clone(), status.clone());
         tokio::spawn(async move {
@@ -118,9 +127,22 @@ async fn send_batch(
 mod tests {
     use std::time::Duration;
 
+    use futures::FutureExt;
+
     use super::*;
     use crate::membership::Member;
     use crate::testing::{Fixture, PEER_ID, TEST_TIMEOUT, transport};
+
+    #[tokio::test]
+    async fn abandoned_proposals_fill_queue_only_to_its_byte_limit() {
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
+        let forwarder = Forwarder { queue, free_bytes: Arc::new(Semaphore::new(QUEUE_BYTES)) };
+        let data = Bytes::from(vec![0; QUEUE_BYTES / 2]);
+        for _ in 0..3 {
+            assert_eq!(forwarder.send(PEER_ID, data.clone()).now_or_never(), None);
+        }
+        assert_eq!(waiting.len(), 2);
+    }
 
     #[tokio::test]
     async fn proposal_forwarded_to_hung_leader_times_out_after_leader_change() {

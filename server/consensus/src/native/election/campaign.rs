@@ -31,7 +31,7 @@ use crate::adapter::Adapter;
 use crate::error::Error;
 use crate::local::Local;
 use crate::transport::DEFAULT_PEER_PORT;
-use crate::types::{self, LogId, Peer, TypeConfig};
+use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
 /// Backoff between queries for a voter's last log position.
 const QUERY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
@@ -130,7 +130,8 @@ impl Campaigner {
             mark!("raft: follower drops lease of exited leader");
             self.raft.forget_leader(vote).await?;
         }
-        if campaign && self.may_campaign() {
+        // This member may have voted while it probed the leader.
+        if campaign && self.may_campaign() && self.raft.own_vote().await?.0 == vote {
             // Without a quorum, this line would bury the more useful warning about unreachable members.
             if log.allows_about(term) {
                 tracing::info!("{:x} is starting a new election at term {term}", view.own_id);
@@ -138,6 +139,30 @@ impl Campaigner {
             self.raft.campaign(self.pre_vote).await?;
         }
         Ok(Some(pause))
+    }
+
+    /// Requests the votes ahead of openraft, if the fsync of this transferee's own vote is slow. `leader` has stopped
+    /// its heartbeats, so the voters would otherwise time out and split the vote.
+    ///
+    /// The responses are discarded. A vote counts only if it is granted again to openraft's request, after the fsync.
+    pub async fn announce_slow_campaign(self: Arc<Self>, leader: Vote) {
+        let Local { identity, transport, wal, .. } = &*self.local;
+        let (term, own_id) = (types::term(leader.leader_id.term) + 1, identity.member_id);
+        let is_syncing = tokio::time::timeout(transport.timing().heartbeat, self.raft.own_vote()).await.is_err();
+        let is_candidate = wal.state().is_some_and(|state| (state.term, state.vote) == (term, own_id));
+        let Some(vote) = types::vote(term, own_id, false).filter(|_| is_syncing && is_candidate) else { return };
+        mark!("raft: transferee requests votes during its fsync");
+        let (members, last_log_id) = (self.raft.membership(), types::log_id(wal.last()));
+        let others = members.voter_ids().filter(|id| *id != own_id).filter_map(|id| Some((id, members.get_node(&id)?)));
+        let mut calls = Vec::new();
+        for (id, peer) in others {
+            calls.push(async move {
+                let request = VoteRequest { vote, last_log_id, leadership_transfer_from: Some(leader) };
+                let mut network = transport.clone().new_client(id, peer).await;
+                network.vote(request, RPCOption::new(transport.timing().rpc)).await
+            });
+        }
+        futures::future::join_all(calls).await;
     }
 
     /// Returns this member's rank among the voters, or `None` if it isn't a voter.

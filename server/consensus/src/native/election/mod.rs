@@ -4,5 +4,6 @@ pub(crate) mod campaign;
 pub(crate) mod check_quorum;
 pub(crate) mod policy;
 pub(crate) mod preference;
+pub(crate) mod stall;
 pub(crate) mod transfer;
 pub(crate) mod vote_gate;

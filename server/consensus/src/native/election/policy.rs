@@ -1,8 +1,8 @@
 //! Election timeouts: decides when a member campaigns. Pure logic without clock or I/O.
 //!
-//! A follower waits an election timeout after it last heard from a leader or granted its vote. That leaves time for
-//! candidate and voters to fsync their votes, and for the winner's first heartbeat. Jitter prevents split votes. It is
-//! small after the loss of a leader, for fast failover, and as large as etcd's when candidates compete.
+//! A follower waits an election timeout after it last heard from a leader or its vote became durable. A
+//! candidate's next pre-vote doesn't end its election, so votes from slower disks still count. Jitter prevents split
+//! votes. It is small after the loss of a leader, for fast failover, and as large as etcd's when candidates compete.
 //!
 //! If the leader's process has exited, followers skip the timeout and campaign in time slots ordered by leader
 //! priority and member ID.

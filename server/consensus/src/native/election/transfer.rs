@@ -1,4 +1,5 @@
-//! Leadership transfer (etcd's MoveLeader): choosing a successor, on request or for its priority.
+//! Leadership transfer (etcd's MoveLeader): choosing a successor, on request, for its priority, or because the leader's
+//! store has stalled.
 //!
 //! If the target is down or unreachable, the others elect a leader after an election timeout. If they can't, this member
 //! campaigns again.
@@ -8,8 +9,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_member::wakeups;
+use tokio::sync::watch;
 
 use super::preference::{Follower, LeaderState, Preference, Priorities};
+use super::stall::StallDetector;
 use crate::adapter::Adapter;
 use crate::engine::handle::Handle;
 use crate::error::Error;
@@ -56,12 +59,13 @@ pub struct Transfers {
     /// The first transfer of a term, so that the election loop can detect its failure.
     first: Mutex<Option<LeaderTransfer>>,
     preference: Mutex<Preference>,
+    is_checkpointing: watch::Receiver<bool>,
 }
 
 impl Transfers {
-    pub fn new(raft: Arc<Adapter>, local: Arc<Local>) -> Self {
+    pub fn new(raft: Arc<Adapter>, local: Arc<Local>, is_checkpointing: watch::Receiver<bool>) -> Self {
         let preference = Preference::new(local.identity.member_id, local.transport.timing().rpc);
-        Self { raft, local, first: Mutex::default(), preference: Mutex::new(preference) }
+        Self { raft, local, first: Mutex::default(), preference: Mutex::new(preference), is_checkpointing }
     }
 
     /// Starts a transfer, and returns this leader's term.
@@ -91,8 +95,21 @@ impl Transfers {
     }
 
     pub fn successor(&self) -> Option<u64> {
+        self.successor_among(|_| true)
+    }
+
+    /// Returns a voter that has applied more than this leader, if the leader's store has stalled.
+    fn successor_after_stall(&self, detector: &mut StallDetector) -> Option<u64> {
+        let applied = self.local.applied.borrow().index;
+        let successor = self.successor_among(|id| self.local.heartbeats.applied(id) > Some(applied));
+        // Every successor would stall on a checkpoint too, and the follower would never get its snapshot.
+        let successor = successor.filter(|_| !*self.is_checkpointing.borrow());
+        if detector.check(applied, successor.is_some()) { successor } else { None }
+    }
+
+    fn successor_among(&self, is_eligible: impl Fn(u64) -> bool) -> Option<u64> {
         let (matched, members, preference) = (self.raft.matched()?, self.raft.membership(), self.current_preference());
-        let others = matched.into_iter().filter(|(id, _)| *id != self.local.identity.member_id);
+        let others = matched.into_iter().filter(|(id, _)| *id != self.local.identity.member_id && is_eligible(*id));
         choose_successor(others.map(|(id, matched)| Transferee {
             id,
             is_voter: members.voter_ids().any(|voter| voter == id),
@@ -155,22 +172,25 @@ impl Transfers {
     }
 }
 
-/// Spawns the task that looks for a voter with a higher priority, once per election timeout.
-pub fn follow_priorities(transfers: &Arc<Transfers>, handle: &Handle, election: Duration) {
+/// Spawns the task that looks for a voter with a higher priority or a working store, once per election timeout.
+pub fn seek_better_leader(transfers: &Arc<Transfers>, handle: &Handle, election: Duration) {
     let (transfers, handle) = (Arc::downgrade(transfers), Arc::downgrade(&handle.0));
     tokio::spawn(async move {
+        let mut detector = StallDetector::default();
         loop {
             // Shares its wakeup with other timers, but always leaves the followers time to catch up.
             tokio::time::sleep(election / 2 + wakeups::next(election / 2)).await;
             let Some((transfers, handle)) = transfers.upgrade().zip(handle.upgrade().map(Handle)) else { return };
-            if let Some(target) = transfers.preferred_leader(&handle) {
-                transfer_to_preferred(&handle, target).await;
+            if let Some(target) = transfers.successor_after_stall(&mut detector) {
+                transfer_to(&handle, target, "a working store").await;
+            } else if let Some(target) = transfers.preferred_leader(&handle) {
+                transfer_to(&handle, target, "a higher priority").await;
             }
         }
     });
 }
 
-async fn transfer_to_preferred(handle: &Handle, target: u64) {
+async fn transfer_to(handle: &Handle, target: u64, advantage: &str) {
     // A failed transfer blocks requests for an election timeout. So make sure that the target hasn't hung or begun
     // to shut down since its last heartbeat.
     if !probe::has_acknowledged_entries(&handle.local().transport, target).await {
@@ -178,9 +198,9 @@ async fn transfer_to_preferred(handle: &Handle, target: u64) {
     }
     let to = format!("{target:x}");
     match handle.move_leader(target, handle.request_timeout()).await {
-        Ok(()) => tracing::info!(to, "transferred leadership to a member with a higher priority"),
+        Ok(()) => tracing::info!(to, "transferred leadership to a member with {advantage}"),
         Err(error) => {
-            tracing::warn!(to, %error, "failed to transfer leadership to a member with a higher priority")
+            tracing::warn!(to, %error, "failed to transfer leadership to a member with {advantage}")
         }
     }
 }
