@@ -10,6 +10,8 @@ mod force_new_cluster;
 mod membership;
 mod priorities;
 mod slow_disks;
+mod slow_votes;
+mod stalled_store;
 mod steady_writes;
 mod storage;
 mod takeover;
@@ -40,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// votes.
 const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 
-const SCRIPTS: [Script; 16] = [
+const SCRIPTS: [Script; 18] = [
     Script::new("wan-faults", Setup::Wan, wan::survive_faults),
     Script::new("leader-priorities", Setup::Wan, priorities::follow_priorities),
     Script::new("transient-storage-outage", Setup::Wan, storage::cluster_wide_outage),
@@ -50,6 +52,8 @@ const SCRIPTS: [Script; 16] = [
     Script::new("removal-during-catch-up", Setup::Wan, membership::remove_during_catch_up),
     Script::new("steady-writes", Setup::Wan, steady_writes::survive_faults),
     Script::new("slow-disks", Setup::Wan, slow_disks::keep_leader),
+    Script::new("slow-votes", Setup::Lan, slow_votes::elect_leaders),
+    Script::new("stalled-store", Setup::Lan, stalled_store::replace_leader),
     Script::new("failed-checkpoint", Setup::Lan, catch_up::fail_checkpoint),
     Script::new("returning-follower", Setup::Lan, catch_up::return_after_outage),
     Script::new("lost-first-snapshot", Setup::Lan, catch_up::lose_first_snapshot),

@@ -10,7 +10,7 @@ use quorate_proto::takeover::{FinalizeRequest, Stage};
 use quorate_wal::EntryKind;
 use tonic::Request;
 
-use super::{RECOVERY_ELECTION_TIMEOUTS, Script, Setup, wan};
+use super::{RECOVERY_ELECTION_TIMEOUTS, Script, Setup, slow_votes, stalled_store, wan};
 use crate::Id;
 use crate::environment::network::Link;
 use crate::event_queue::Event;
@@ -21,7 +21,7 @@ use crate::member::process::Components;
 use crate::world::World;
 
 /// Consecutive seeds take these scripts in turn.
-pub(super) const SCRIPTS: [Script; 7] = [
+pub(super) const SCRIPTS: [Script; 9] = [
     Script::new("takeover-no-faults", Setup::Takeover, without_faults),
     Script::new("takeover-missed-entry", Setup::Takeover, leave_member_behind),
     Script::new("takeover-lost-leader", Setup::Takeover, depose_leader),
@@ -29,6 +29,8 @@ pub(super) const SCRIPTS: [Script; 7] = [
     Script::new("takeover-crash-points", Setup::Takeover, crash_between_disk_operations),
     Script::new("takeover-random-faults", Setup::Takeover, disturb_each_step),
     Script::new("takeover-membership", Setup::Takeover, change_membership),
+    Script::new("takeover-slow-votes", Setup::Takeover, slow_votes::change_member_and_fail_over),
+    Script::new("takeover-stalled-store", Setup::Takeover, stalled_store::stall_leader_then_all),
 ];
 const MAX_RTT: Duration = Duration::from_millis(40);
 /// Maximum number of random faults before the finalization.
