@@ -1,6 +1,6 @@
 //! Detects a leader whose store has stalled. Pure logic without clock or I/O.
 //!
-//! Such a leader still commits, but can't renew or expire leases, change the membership or send snapshots. Only the time
+//! Such a leader still commits, but can't renew or expire leases, change members or send snapshots. Only the time
 //! in which a follower is ahead counts: if all disks are slow, or an entry is slow everywhere, no other leader helps.
 
 /// Intervals between checks, each about an election timeout, that the store may spend on one batch.
