@@ -29,6 +29,8 @@ type C = TypeConfig;
 /// Delay before a failed append stream is reopened, and between its appends until the follower acknowledges one. It
 /// doesn't grow with an outage, because the quorum may depend on the follower.
 const APPEND_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Election timeouts for which a candidate waits for a vote, which the voter must fsync first.
+const VOTE_ELECTION_TIMEOUTS: u32 = 10;
 /// Maximum delay before a failed snapshot transfer is retried.
 const MAX_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before a failed checkpoint is retried. Short, because the quorum may depend on the follower that needs it.
@@ -216,7 +218,8 @@ impl RaftNetworkV2<C> for Network {
     async fn vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let request = self.transport.vote_request(self.target, wire::vote_request(rpc));
         let mut client = self.client()?;
-        let result = with_timeout(self.transport.timing().rpc, self.inspect_rejection(client.vote(request))).await;
+        let timeout = self.transport.timing().rpc * VOTE_ELECTION_TIMEOUTS;
+        let result = with_timeout(timeout, self.inspect_rejection(client.vote(request))).await;
         self.transport.activity_log().on_rpc_result(self.target, result.as_ref().err());
         wire::vote_response(result?.into_inner()).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
