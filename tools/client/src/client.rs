@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{AuthenticateRequest, MemberListRequest};
 use quorate_rpc::{Call, Connection, Token, Transport, parse_token};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::Channel;
 
@@ -15,6 +16,8 @@ use crate::{Credentials, Endpoint, Error, log};
 
 /// Delay before a retry, as in etcd's client.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+/// How long an endpoint may take to connect before the next one is tried too, as in gRPC's `pick_first`.
+const NEXT_ENDPOINT_DELAY: Duration = Duration::from_millis(250);
 /// Maximum size of a request, unless `--max-request-bytes` is set.
 const DEFAULT_MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum size of a response, unless `--max-recv-bytes` is set.
@@ -150,9 +153,16 @@ impl Client {
     }
 
     async fn authenticate_until(&mut self, login: &Login, deadline: Instant) -> Result<Option<Token>, Error> {
-        let connection = self.connection_until(login.require_leader, deadline).await?;
-        let response = timeout_at(deadline, connection.authenticate(&login.name, &login.password)).await;
-        Ok(response.map_err(|_| Error::Deadline(None))??)
+        let mut untried = self.endpoints.len();
+        loop {
+            let connection = self.connection_until(login.require_leader, deadline).await?;
+            let response = timeout_at(deadline, connection.authenticate(&login.name, &login.password)).await;
+            untried -= 1;
+            match response.map_err(|_| Error::Deadline(None))?.map_err(Error::from) {
+                Err(error) if error.is_member_local_fault() && untried > 0 => self.next_endpoint(),
+                response => return response,
+            }
+        }
     }
 
     /// Returns the endpoints as the user wrote them.
@@ -189,7 +199,7 @@ impl Client {
                 return Err(error);
             } else if self.needs_token_refresh(&error) {
                 self.log_in_until(deadline).await?;
-            } else if error.is_unavailable() && C::IDEMPOTENT {
+            } else if error.is_unavailable() && C::IDEMPOTENT || error.is_refused_by_member() {
                 self.next_endpoint();
             } else {
                 return Err(error);
@@ -270,17 +280,40 @@ impl Client {
         let mut backoff = ConnectBackoff::new();
         let mut last_error = None;
         loop {
-            for _ in 0..self.endpoints.len() {
-                let endpoint = self.endpoints.get(self.current).ok_or(Error::NoEndpoint)?;
-                match timeout_at(deadline, endpoint.connect()).await {
-                    Ok(Ok(channel)) => return Ok(self.channel.insert(channel).clone()),
-                    Ok(Err(refused)) => last_error = Some(refused),
-                    Err(_) => return Err(Error::Deadline(last_error)),
-                }
-                self.next_endpoint();
+            match timeout_at(deadline, self.connect_to_any(&mut last_error)).await {
+                Ok(Some(channel)) => return Ok(self.channel.insert(channel).clone()),
+                Ok(None) => {}
+                Err(_) => return Err(Error::Deadline(last_error)),
             }
             if timeout_at(deadline, sleep(backoff.next_delay())).await.is_err() {
                 return Err(Error::Deadline(last_error));
+            }
+        }
+    }
+
+    /// Tries each endpoint once, from the current one on. The attempts overlap, because a member that is starting or
+    /// can't serve accepts connections without responding.
+    async fn connect_to_any(&mut self, last_error: &mut Option<String>) -> Option<Channel> {
+        let count = self.endpoints.len();
+        // By then, every other endpoint has been tried.
+        let prompt_delay = NEXT_ENDPOINT_DELAY * count as u32;
+        let mut untried = (self.current..count).chain(0..self.current).peekable();
+        let mut attempts = JoinSet::new();
+        loop {
+            if let Some(index) = untried.next() {
+                let endpoint = self.endpoints.get(index)?.clone();
+                attempts.spawn(async move { (index, endpoint.connect(prompt_delay).await) });
+            }
+            tokio::select! {
+                biased;
+                attempt = attempts.join_next() => match attempt?.ok()? {
+                    (index, Ok(channel)) => {
+                        self.current = index;
+                        return Some(channel);
+                    }
+                    (_, Err(refused)) => *last_error = Some(refused),
+                },
+                () = sleep(NEXT_ENDPOINT_DELAY), if untried.peek().is_some() => {}
             }
         }
     }
@@ -405,5 +438,18 @@ mod tests {
             assert_eq!(error.to_string(), text);
             assert_eq!([first.1, second.1].map(|calls| calls.load(Ordering::Relaxed)), [1, 1], "{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn write_fails_over_only_if_it_had_no_effect() {
+        const UNCERTAIN: &str = "etcdserver: no space left on the disk of this member";
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (waiting, _) = start_failing_server("etcdserver: this member is joining its cluster").await;
+        let (full, calls) = start_failing_server(UNCERTAIN).await;
+        let flags = Flags::parse_from(["etcdctl", "--dial-timeout=1h", "--command-timeout=30s"]);
+        let endpoints = [silent.local_addr().unwrap().to_string(), waiting, full];
+        let mut client = Client::open_endpoints(&flags.globals, &endpoints).await.unwrap();
+        assert_eq!(client.call(PutRequest::default()).await.unwrap_err().to_string(), UNCERTAIN);
+        assert_eq!(calls.load(Ordering::Relaxed), 1);
     }
 }

@@ -52,6 +52,10 @@ impl From<Status> for Error {
     fn from(status: Status) -> Self {
         match std::error::Error::source(&status) {
             Some(source) => Self::Status(Status::unavailable(format!("{}: {}", status.message(), chain(source)))),
+            // A proxy has ended the stream, for example at its idle timeout. hyper hides that reset from tonic.
+            None if status.message().starts_with("protocol error: missing grpc-status trailer") => {
+                Self::Status(Status::unavailable(status.message()))
+            }
             None => Self::Status(too_large(&status).unwrap_or(status)),
         }
     }
@@ -68,6 +72,12 @@ impl Error {
     pub(crate) fn is_member_local_fault(&self) -> bool {
         // Quorate's errors contain "this member" when its disk is full or it is waiting to be replaced.
         self.is_unavailable() && self.message().is_some_and(|text| text.contains("this member"))
+    }
+
+    /// Returns whether the member rejected the RPC before executing it, because it can't start yet or can't write its
+    /// audit log. Even a write may then be repeated elsewhere.
+    pub(crate) fn is_refused_by_member(&self) -> bool {
+        self.is_unavailable() && self.message().is_some_and(|text| text.starts_with("etcdserver: this member "))
     }
 
     /// Returns whether the member rejected the RPC because it has no leader.
@@ -175,6 +185,8 @@ fn status_message(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_proto::etcdserverpb::watch_client::WatchClient;
+
     use super::*;
 
     #[test]
@@ -212,5 +224,12 @@ mod tests {
         assert!(Error::from(Status::unavailable("etcdserver: request timed out")).is_uncertain());
         assert!(!Error::Deadline(Some("Connection refused".to_owned())).is_uncertain());
         assert!(!Error::from(Status::permission_denied("etcdserver: permission denied")).is_uncertain());
+    }
+
+    #[tokio::test]
+    async fn stream_that_ends_without_status_is_unavailable() {
+        let proxy = tower::service_fn(async |_| Ok::<_, Status>(hyper::Response::new(tonic::body::Body::empty())));
+        let mut responses = WatchClient::new(proxy).watch(tokio_stream::pending()).await.unwrap().into_inner();
+        assert!(Error::from(responses.message().await.unwrap_err()).is_unavailable());
     }
 }

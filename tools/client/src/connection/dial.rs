@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use quorate_format::secret;
+use quorate_proto::health::HealthCheckRequest;
+use quorate_proto::health::health_client::HealthClient;
 use quorate_rpc::metrics;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Uri};
 
 use super::preface::PrefaceStream;
@@ -63,7 +65,10 @@ impl Endpoint {
 
     /// Connects and waits for the server's HTTP/2 preface. Otherwise a rejected connection would surface only in the
     /// first RPC.
-    pub(crate) async fn connect(&self) -> Result<Channel, String> {
+    ///
+    /// A member that can't serve sends its preface only after a request. It gets one after `prompt_delay`, so that the
+    /// next RPC reports its reason.
+    pub(crate) async fn connect(&self, prompt_delay: Duration) -> Result<Channel, String> {
         let address = self.address.as_ref().map_err(Clone::clone)?;
         let (notify, mut preface) = mpsc::channel(1);
         let (dial, to) = (self.dial.clone(), address.clone());
@@ -78,7 +83,16 @@ impl Endpoint {
             .connect_with_connector(connector)
             .await
             .map_err(|error| chain(&error))?;
-        match timeout(self.dial_timeout, preface.recv()).await {
+        let prompt = async {
+            sleep(prompt_delay).await;
+            let _ = HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await;
+            std::future::pending().await
+        };
+        let received = tokio::select! {
+            received = timeout(self.dial_timeout, preface.recv()) => received,
+            never = prompt => never,
+        };
+        match received {
             Ok(Some(preface)) => preface.map(|()| channel),
             Ok(None) | Err(_) => Err("the server accepts connections but doesn't respond".to_owned()),
         }
