@@ -6,6 +6,7 @@ mod sequential;
 pub(crate) mod snapshot;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_config::API_VERSION;
 use quorate_machine::background;
@@ -22,6 +23,10 @@ use super::health::HealthState;
 use super::member::Member;
 use crate::status;
 
+/// How long a defragmentation waits for this member to catch up. `etcdctl` times out after five seconds.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone)]
 pub struct Service {
     member: Member,
     /// Health state to set to `NOT_SERVING` during defragmentation. `None` unless `StopGRPCServiceOnDefrag` is enabled.
@@ -46,6 +51,26 @@ impl Service {
         let (credentials, message) = Credentials::split(request);
         self.member.authorize(&credentials, Caller::check_authenticated).await?.confirm(&self.member)?;
         Ok(message)
+    }
+
+    /// Scripts defragment right after a compaction, and expect its space back. This member may not have applied that
+    /// compaction yet, and removes its rows in the background.
+    async fn defragment_after_compaction(self) -> Result<(), Status> {
+        let (raft, store) = (self.member.raft(), self.member.store());
+        if raft.leader() != 0 {
+            // Best effort, because a member without a quorum can be defragmented too.
+            let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, raft.read_barrier()).await;
+        }
+        // On a full disk, the compaction may never finish. If it does, the member defragments by itself.
+        if !raft.has_full_disk() {
+            store.wait_compaction(store.compact_revision()).await.map_err(status::store)?;
+        }
+        tracing::info!("starting defragment");
+        let _not_serving = self.serving.as_ref().map(|serving| serving.set_not_serving("defrag is active"));
+        let defragmented = self.on_store(quorate_store::Store::defragment).await;
+        defragmented.inspect_err(|status| tracing::warn!(error = status.message(), "failed to defragment"))?;
+        tracing::info!("finished defragment");
+        Ok(())
     }
 
     /// Runs a slow store operation on a background thread.
@@ -145,11 +170,9 @@ impl Maintenance for Service {
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         self.require_admin(request).await?;
-        tracing::info!("starting defragment");
-        let _not_serving = self.serving.as_ref().map(|serving| serving.set_not_serving("defrag is active"));
-        let defragmented = self.on_store(quorate_store::Store::defragment).await;
-        defragmented.inspect_err(|status| tracing::warn!(error = status.message(), "failed to defragment"))?;
-        tracing::info!("finished defragment");
+        // As in etcd, it continues if the client times out.
+        let defragmenting = tokio::spawn(self.clone().defragment_after_compaction());
+        defragmenting.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
