@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::http::StatusCode;
+use axum::routing::any;
 use futures::future::join_all;
 use http::Request;
 use hyper::body::Incoming;
@@ -17,9 +18,9 @@ use tonic::Status;
 use super::admin::{self, Admin};
 use super::headers::is_grpc;
 use super::listener::{Listener, ResponseFuture, Service, drain};
-use super::peer;
+use super::{gateway, peer};
 
-/// Maximum number of concurrent connections. Every request gets an immediate response.
+/// Maximum number of concurrent connections of each listener, so that clients can't starve probes on the metrics port.
 const MAX_CONNECTIONS: usize = 1000;
 
 /// Why the member can't start yet. `/livez` succeeds, because a restart wouldn't help. `/readyz` reports the reason.
@@ -38,7 +39,7 @@ pub enum Waiting {
 
 impl Waiting {
     /// Returns the error message for clients. It omits the detailed reason, which contains file names. `etcdctl`
-    /// matches on "this member" and fails over to other endpoints.
+    /// matches on "etcdserver: this member", and repeats even a write at another endpoint.
     fn refusal(&self) -> &'static str {
         match self {
             Self::Replacement { .. } => {
@@ -98,23 +99,25 @@ impl admin::Probe for Waiting {
     }
 }
 
-/// Serves probes and rejects client requests until `work` completes, then returns its output. The listeners stay
-/// usable.
+/// Serves probes until `work` completes, then returns its output. Sends gRPC clients to other members, and rejects the
+/// requests that arrive anyway. The listeners stay usable.
 pub async fn serve_probes_during<'a, T>(
     work: impl Future<Output = T>,
     listeners: impl Iterator<Item = &'a Listener>,
     admin: &Admin<Waiting>,
     access: admin::AccessRules,
 ) -> T {
-    serve_during(work, listeners, handler(probe_router(admin, access), admin.probe.refusal())).await
+    serve_listeners(work, listeners, handler(probe_router(admin, access), admin.probe.refusal()), true).await
 }
 
 fn probe_router(admin: &Admin<Waiting>, access: admin::AccessRules) -> Router {
     let access = axum::middleware::from_fn_with_state(access, admin::check_access);
     let refusal = admin.probe.refusal();
-    // Fallback for the JSON gateway and unknown paths.
+    // Clients such as Patroni move to another member only if they can read the code.
+    let unavailable = any(move || std::future::ready(gateway::error_response(&Status::unavailable(refusal))));
+    let gateway = Router::new().route("/v3/{*path}", unavailable.clone()).route("/v3beta/{*path}", unavailable);
     let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
-    admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access)
+    admin.metrics_router().merge(admin.version_router()).merge(gateway).fallback(refuse).layer(access)
 }
 
 /// Returns a peer port handler that serves `process_id` and `routes`, and rejects everything else.
@@ -130,10 +133,20 @@ pub async fn serve_during<'a, T>(
     listeners: impl Iterator<Item = &'a Listener>,
     serve: impl Service<Totals>,
 ) -> T {
+    serve_listeners(work, listeners, serve, false).await
+}
+
+async fn serve_listeners<'a, T>(
+    work: impl Future<Output = T>,
+    listeners: impl Iterator<Item = &'a Listener>,
+    serve: impl Service<Totals>,
+    diverts: bool,
+) -> T {
     let stop = CancellationToken::new();
-    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let served = listeners
-        .map(|listener| listener.serve_temporarily(serve.clone(), connections.clone(), Arc::default, stop.clone()));
+    let served = listeners.map(|listener| {
+        let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        listener.serve_temporarily(serve.clone(), connections, Arc::default, diverts, stop.clone())
+    });
     let working = async {
         let output = work.await;
         stop.cancel();
@@ -201,7 +214,7 @@ mod tests {
                 ("/readyz", "text/plain", " 503 ", "the disk has lost the last writes"),
                 ("/health", "text/plain", " 503 ", "RAFT NO LEADER"),
                 ("/metrics", "text/plain", " 200 ", "etcd_"),
-                ("/v3/kv/range", "application/json", " 503 ", "this member waits"),
+                ("/v3/kv/range", "application/json", " 503 ", r#"{"code":14,"message":"etcdserver: this member waits"#),
                 ("/etcdserverpb.KV/Range", "application/grpc", " 200 ", "this%20member%20waits"),
             ] {
                 let access = admin::AccessRules { origins: Vec::new(), hosts: Vec::new() };

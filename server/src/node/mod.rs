@@ -34,7 +34,7 @@ use quorate_format::error_chain;
 use quorate_jobs::{self as jobs, Lessor};
 use quorate_member::data_dir::DataDir;
 use quorate_member::full_disk::{DiskFullGate, DiskMonitor};
-use quorate_member::notify;
+use quorate_member::{notify, wakeups};
 use quorate_mixed::PeerRoutes;
 use quorate_store::Store;
 use quorate_telemetry as telemetry;
@@ -45,7 +45,7 @@ use quorate_tls::net::dial::Dialer;
 use security::Security;
 use sockets::Sockets;
 use statefulset::Pod;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -144,7 +144,7 @@ async fn run_opened(
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
     let member = client_member(config, &raft, &store, hook)?;
     let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
-    let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces, log);
+    let running = RunningMember::new(config, member, lessor, metrics.clone(), observer, traces, log);
 
     // Serves peers first, because without them there is no quorum.
     running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, pod, data_dir);
@@ -178,8 +178,7 @@ async fn run_opened(
     };
     announce::shutdown(config, "closing etcd server");
     if matches!(outcome, ExitReason::Stopped) {
-        lessor.checkpoint_all(config.election_timeout).await;
-        transfer_leadership(&raft, config.election_timeout).await;
+        running.prepare_to_stop(config.election_timeout).await;
     }
     disk_full_gate.shut_down();
     jobs.cancel();
@@ -196,6 +195,17 @@ async fn wait_for_space(error: &consensus::StartError, disks: DiskMonitor, stop:
     match stop.run_until_cancelled(jobs::wait_for_space(disks)).await {
         Some(()) => ExitReason::Lost { reason, is_replaced: false },
         None => ExitReason::Stopped,
+    }
+}
+
+/// Sends clients to other members while a full disk keeps this one from applying writes, unless most disks are full.
+async fn divert_while_disk_is_full(raft: consensus::Handle, gate: DiskFullGate, diverts: watch::Sender<bool>) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(250);
+    loop {
+        let is_blocked = raft.has_full_disk() && (gate.needs_restart() || gate.is_wal_blocked());
+        let wanted = is_blocked && !raft.refuses_growth();
+        diverts.send_if_modified(|diverts| std::mem::replace(diverts, wanted) != wanted);
+        tokio::time::sleep(wakeups::next(POLL_INTERVAL)).await;
     }
 }
 
@@ -263,9 +273,14 @@ struct RunningMember {
     watch: client::watch::Service,
     admin: admin::Admin<client::Member>,
     limits: ConnectionLimits,
-    client_traffic: Arc<Totals>,
+    /// Whether gRPC clients are sent to other members.
+    diverts: watch::Sender<bool>,
+    /// Stops `tasks`, which serve clients and probes.
     stop: CancellationToken,
     tasks: TaskTracker,
+    stop_peers: CancellationToken,
+    /// The peer listeners and the jobs.
+    internal_tasks: TaskTracker,
 }
 
 impl RunningMember {
@@ -279,8 +294,7 @@ impl RunningMember {
         log: telemetry::Handle,
     ) -> Self {
         let stop = CancellationToken::new();
-        let client_traffic = Arc::new(Totals::default());
-        metrics.on_scrape(client::scrape(&member, &client_traffic));
+        metrics.on_scrape(client::scrape(&member));
         let admin = admin::Admin {
             probe: Arc::new(member.clone()),
             metrics: metrics.clone(),
@@ -298,9 +312,11 @@ impl RunningMember {
             observer,
             stop_grpc_on_defrag: config.feature_gates.enabled(Gate::StopGrpcServiceOnDefrag),
             access: access(config),
-            client_traffic,
+            diverts: watch::Sender::new(false),
             stop,
             tasks: TaskTracker::new(),
+            stop_peers: CancellationToken::new(),
+            internal_tasks: TaskTracker::new(),
         }
     }
 
@@ -320,7 +336,7 @@ impl RunningMember {
             let serve = move |request, connection: &peer::Connection| services.serve(request, connection);
             let observer = self.observer.clone();
             let meter = move || Arc::new(peer::Connection::new(observer.clone()));
-            self.tasks.spawn(listener.serve(serve, connections.clone(), meter, self.stop.clone()));
+            self.internal_tasks.spawn(listener.serve(serve, connections.clone(), meter, self.stop_peers.clone()));
         }
     }
 
@@ -356,9 +372,8 @@ impl RunningMember {
         for listener in grpc {
             let services = services.clone();
             let serve = move |request, _: &Totals| services.serve(request);
-            let traffic = self.client_traffic.clone();
-            let meter = move || traffic.clone();
-            self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), meter, self.stop.clone()));
+            let listener = listener.divert_while(self.diverts.subscribe());
+            self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));
         }
         for listener in http {
             let router = router.clone();
@@ -378,14 +393,31 @@ impl RunningMember {
         let (stop, store) = (CancellationToken::new(), self.member.store().clone());
         let check_space = move || disks.check(|| store.temporary_bytes());
         let jobs = run_jobs(config, &self.member, data_dir, dial, check_space, disk_full_gate);
-        self.tasks.spawn(stop.clone().run_until_cancelled_owned(jobs));
+        self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(jobs));
+        let diverting =
+            divert_while_disk_is_full(self.member.raft().clone(), disk_full_gate.clone(), self.diverts.clone());
+        self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(diverting));
         stop
     }
 
-    async fn stop(self) {
+    /// Runs the steps of a graceful shutdown that need the peers. Each may take `timeout`.
+    async fn prepare_to_stop(&self, timeout: Duration) {
+        self.lessor.checkpoint_all(timeout).await;
+        transfer_leadership(self.member.raft(), timeout).await;
+        // A request in flight finishes only while the leader's messages arrive.
+        let _ = tokio::time::timeout(timeout, self.stop_clients()).await;
+    }
+
+    async fn stop_clients(&self) {
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
+    }
+
+    async fn stop(self) {
+        self.stop_peers.cancel();
+        self.internal_tasks.close();
+        tokio::join!(self.stop_clients(), self.internal_tasks.wait());
         // Fails only on a panic, which stops the process.
         let _ = tokio::task::spawn_blocking(move || self.member.hook().audit.close()).await;
         if let Some(traces) = self.traces {

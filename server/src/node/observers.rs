@@ -65,9 +65,9 @@ impl consensus::Observer for RaftObserver {
     fn read_barrier_failed(&self, timed_out: bool) {
         let server = &self.metrics.server;
         if timed_out {
-            server.read_indexes_failed.inc()
-        } else {
             server.slow_read_indexes.inc()
+        } else {
+            server.read_indexes_failed.inc()
         };
     }
 
@@ -153,6 +153,10 @@ impl consensus::Observer for RaftObserver {
                 failed.inc();
             }
         }
+    }
+
+    fn snapshot_synced(&self, took: Duration) {
+        self.metrics.disk.snap_db_fsync_duration.observe(took.as_secs_f64());
     }
 
     fn installing(&self, in_progress: bool) {
@@ -256,5 +260,12 @@ mod tests {
                 ),
             ]
         );
+    }
+
+    #[test]
+    fn read_that_times_out_counts_as_slow_like_in_etcd() {
+        let metrics = Arc::new(Metrics::new(false));
+        RaftObserver::new(metrics.clone(), 1, Duration::MAX).read_barrier_failed(true);
+        assert_eq!((metrics.server.slow_read_indexes.get(), metrics.server.read_indexes_failed.get()), (1, 0));
     }
 }

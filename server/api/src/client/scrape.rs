@@ -1,15 +1,12 @@
 //! Metrics that are sampled from Raft and the store at scrape time.
 
-use std::sync::Arc;
-
 use quorate_telemetry::metrics::{Metrics, set_counter};
-use quorate_telemetry::traffic::Totals;
 
 use super::member::Member;
 
 /// Returns the [`Metrics::on_scrape`] callback that samples Raft and store state.
-pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Send + Sync + 'static {
-    let (member, traffic) = (member.clone(), traffic.clone());
+pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
+    let member = member.clone();
     move |metrics| {
         let status = member.raft().status();
         let local_id = member.raft().identity().member_id;
@@ -29,8 +26,6 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
         set_counter(&metrics.server.proposals_failed, member.raft().failed_proposals());
         metrics.server.quota_backend_bytes.set(member.limits().quota_bytes.map_or(0, saturating_i64));
 
-        set_counter(&metrics.network.client_grpc_received_bytes, traffic.received_bytes());
-        set_counter(&metrics.network.client_grpc_sent_bytes, traffic.sent_bytes());
         let members: Vec<u64> = status.members.iter().map(|member| member.id).collect();
         metrics.peers.set_known(local_id, &members);
         metrics.takeover.set(&member.raft().engine().takeover_status(member.raft()));
@@ -49,8 +44,9 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
         let watch = store.watch().counters();
         metrics.mvcc.watchers.set(watch.watchers());
         metrics.mvcc.watch_streams.set(watch.streams());
-        metrics.mvcc.slow_watchers.set(watch.slow_watchers());
-        metrics.mvcc.pending_events.set(watch.pending_events());
+        let backlog = store.watch().backlog();
+        metrics.mvcc.slow_watchers.set(backlog.slow_watchers);
+        metrics.mvcc.pending_events.set(backlog.pending_events);
     }
 }
 

@@ -17,11 +17,11 @@ use bytes::{Buf, BytesMut};
 use http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const FRAME_HEADER_BYTES: usize = 9;
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const FRAME_HEADER_BYTES: usize = 9;
 /// The default `SETTINGS_MAX_FRAME_SIZE`. h2 rejects larger frames.
 const MAX_FRAME_BYTES: usize = 16 << 10;
-const HEADERS: u8 = 1;
+pub(super) const HEADERS: u8 = 1;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 /// Index of `:authority` in HPACK's static table.

@@ -2,9 +2,11 @@
 //!
 //! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes
 //! connections without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early
-//! response. [`authority`] accepts the invalid `:authority` of old gRPC clients.
+//! response. [`authority`] accepts the invalid `:authority` of old gRPC clients. [`divert`] sends clients to other
+//! members.
 
 pub(crate) mod authority;
+pub(crate) mod divert;
 pub(crate) mod drain;
 pub(crate) mod first_request;
 pub(crate) mod linger;
@@ -27,10 +29,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use linger::Lingering;
 use quorate_config::Url;
+use quorate_telemetry::throttle::Throttle;
 use quorate_telemetry::traffic::{Meter, Metered};
 use socket::{Incoming, Io, Socket, is_tls};
 pub use tls::{Endpoint, ListenerTls};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -108,6 +111,7 @@ pub struct Listener {
     tls: Option<ListenerTls>,
     /// Whether clients may also connect in plain text. True if the address is configured with both schemes.
     allow_plaintext: bool,
+    diverts: watch::Receiver<bool>,
     options: Options,
 }
 
@@ -132,9 +136,15 @@ impl Listener {
                 (false, _) => None,
             };
             let socket = Socket::bind(url, options.reuse_port).await?;
-            listeners.push(Self { socket, tls, allow_plaintext, options: options.clone() });
+            let (_, diverts) = watch::channel(false);
+            listeners.push(Self { socket, tls, allow_plaintext, diverts, options: options.clone() });
         }
         Ok(listeners)
+    }
+
+    /// Makes [`Listener::serve`] send gRPC clients to other members while `diverts` is true.
+    pub fn divert_while(self, diverts: watch::Receiver<bool>) -> Self {
+        Self { diverts, ..self }
     }
 
     /// Accepts connections until `stop` is cancelled. Open connections may then finish their requests, but are closed
@@ -150,24 +160,27 @@ impl Listener {
         M: Meter + 'static,
         S: Service<M>,
     {
-        let open = self.accept(service, connections, meter, stop).await;
+        let open = self.accept(service, connections, meter, self.diverts.clone(), stop).await;
         let Self { socket, options, .. } = self;
         drop(socket);
         open.drain(options.drain_timeout).await;
     }
 
-    /// Like [`Listener::serve`], but leaves the socket open, so that the listener can be reused.
+    /// Like [`Listener::serve`], but leaves the socket open, so that the listener can be reused. If `diverts` is true,
+    /// sends gRPC clients to other members.
     pub async fn serve_temporarily<S, M>(
         &self,
         service: S,
         connections: Arc<Semaphore>,
         meter: impl Fn() -> Arc<M>,
+        diverts: bool,
         stop: CancellationToken,
     ) where
         M: Meter + 'static,
         S: Service<M>,
     {
-        self.accept(service, connections, meter, stop).await.drain(self.options.drain_timeout).await;
+        let (_, diverts) = watch::channel(diverts);
+        self.accept(service, connections, meter, diverts, stop).await.drain(self.options.drain_timeout).await;
     }
 
     /// Accepts connections until `stop` is cancelled. Returns the open connections.
@@ -176,13 +189,15 @@ impl Listener {
         service: S,
         connections: Arc<Semaphore>,
         meter: impl Fn() -> Arc<M>,
+        mut diverts: watch::Receiver<bool>,
         stop: CancellationToken,
     ) -> OpenConnections
     where
         M: Meter + 'static,
         S: Service<M>,
     {
-        let open = OpenConnections::default();
+        let (open, warning) = (OpenConnections::default(), Throttle::default());
+        let mut go_away = stop.child_token();
         loop {
             let permit = stop.run_until_cancelled(connections.clone().acquire_owned());
             let Some(Ok(permit)) = permit.await else { break };
@@ -191,15 +206,22 @@ impl Listener {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         // Usually EMFILE, or a client that has already disconnected. Back off and retry.
-                        tracing::warn!(%error, "failed to accept a connection");
+                        if warning.allows() {
+                            tracing::warn!(%error, "failed to accept a connection");
+                        }
                         tokio::time::sleep(Duration::from_millis(10)).await;
                         continue;
                     }
                 },
+                // Clients finish their requests and reconnect.
+                Ok(()) = diverts.changed() => {
+                    std::mem::replace(&mut go_away, stop.child_token()).cancel();
+                    continue;
+                }
                 () = stop.cancelled() => break,
             };
-            let server = Server::new(self.options.clone(), service.clone(), meter(), remote, stop.clone());
-            self.spawn_connection(stream, server, permit, &open);
+            let server = Server::new(self.options.clone(), service.clone(), meter(), remote, go_away.clone());
+            self.spawn_connection(stream, Server { diverts: *diverts.borrow(), ..server }, permit, &open);
         }
         open
     }
@@ -271,6 +293,7 @@ struct Server {
     service: Box<dyn Fn(Request<hyper::body::Incoming>) -> ResponseFuture + Send + Sync>,
     meter: Arc<dyn Meter>,
     remote: Option<SocketAddr>,
+    diverts: bool,
     stop: CancellationToken,
 }
 
@@ -282,7 +305,14 @@ impl Server {
         remote: Option<SocketAddr>,
         stop: CancellationToken,
     ) -> Self {
-        Self { options, meter: meter.clone(), service: Box::new(move |request| service(request, &meter)), remote, stop }
+        Self {
+            options,
+            meter: meter.clone(),
+            service: Box::new(move |request| service(request, &meter)),
+            remote,
+            diverts: false,
+            stop,
+        }
     }
 
     fn serve_boxed(self, stream: Box<dyn Io>) -> BoxFuture<'static, ()> {
@@ -291,8 +321,14 @@ impl Server {
 
     /// Serves the connection until it ends. Each request gets the extensions. After `stop` is cancelled, running
     /// requests may finish.
-    async fn serve(self, stream: Box<dyn Io>, mut extensions: Extensions) {
-        let Self { options, service, meter, remote, stop } = self;
+    async fn serve(self, mut stream: Box<dyn Io>, mut extensions: Extensions) {
+        let Self { options, service, meter, remote, diverts, stop } = self;
+        if diverts {
+            let Some(Some(requested)) = stop.run_until_cancelled(divert::wait_for_request(stream)).await else {
+                return;
+            };
+            stream = requested;
+        }
         let certificate = extensions.get::<tls::CommonName>().map(|name| name.0.clone());
         let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
         extensions.insert(Remote { address, certificate });
@@ -347,14 +383,13 @@ mod tests {
     use http_body::Frame;
     use http_body_util::BodyExt;
     use hyper::client::conn::http2;
-    use hyper_util::rt::{TokioExecutor, TokioIo};
-    use quorate_config::Url;
+    use quorate_telemetry::traffic::Totals;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, UnixStream};
 
-    use super::{Listener, share_socket};
+    use super::*;
     use crate::testing::{
-        DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, options, read_frames, request, spawn_copy,
+        DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, listen_in, options, read_frames, request, spawn_copy,
     };
 
     /// If the dual-stack wildcard were bound first, it would take the IPv6 address's port.
@@ -422,6 +457,25 @@ mod tests {
         ] {
             let [first, second] = [one, other].map(|url| Url::parse(url).unwrap());
             assert_eq!([share_socket(&first, &second), share_socket(&second, &first)], [expected; 2], "{one} {other}");
+        }
+    }
+
+    #[tokio::test]
+    async fn diverting_listener_closes_old_connections_and_serves_requests_on_new_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, mut listeners) = listen_in(dir.path()).await;
+        let (diverts, receiver) = watch::channel(false);
+        let service = |request, _: &Totals| crate::admin::serve(axum::Router::new(), request);
+        let listener = listeners.remove(0).divert_while(receiver);
+        tokio::spawn(listener.serve(service, Arc::new(Semaphore::new(8)), Arc::default, CancellationToken::new()));
+        for next in [true, false] {
+            let stream = TokioIo::new(UnixStream::connect(&socket).await.unwrap());
+            let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+            let connection = tokio::spawn(connection);
+            let probe = Request::get(WATCH).body(Body::empty()).unwrap();
+            assert_eq!(sender.send_request(probe).await.unwrap().status(), 404);
+            diverts.send_replace(next);
+            connection.await.unwrap().unwrap();
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Server-side TLS: the handshake, SAN verification and logging of rejected connections.
 
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -44,6 +45,13 @@ impl ListenerTls {
                     extensions.insert(CommonName(name.into()));
                 }
                 Some((Box::new(stream), extensions))
+            }
+            // TCP health checks connect and close at once. HAProxy's close with a reset.
+            Err(HandshakeError { error, .. })
+                if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) =>
+            {
+                tracing::debug!(?remote, %error, "a client closed its connection during the TLS handshake");
+                None
             }
             Err(HandshakeError { server_name, error }) => {
                 self.log_rejected(remote, &HandshakeNames { server_name, names: SubjectAltNames::default() }, &error);

@@ -133,6 +133,7 @@ impl Cursor {
         if unsynced {
             self.mark_unsynced(watch_id, next_revision);
         }
+        self.report_backlog(0, 0);
         Ok(CreatedWatcher { watch_id, revision })
     }
 
@@ -154,6 +155,7 @@ impl Cursor {
             self.hub.unsubscribe(self.slot, &watcher.spec.range);
         }
         self.hub.counters().watchers.fetch_sub(1, Ordering::Relaxed);
+        self.report_backlog(0, 0);
         Some(revision)
     }
 
@@ -198,10 +200,13 @@ impl Cursor {
             self.read_ring().await?;
             self.flush_pending(None, &mut batches);
         }
+        let events = |batch: &WatchBatch| if let WatchBatch::Events { events, .. } = batch { events.len() } else { 0 };
+        let delivered = batches.iter().map(events).sum();
         // A reservation covers only one batch.
         if self.unsynced_count > 0 && self.large.is_none() && self.reservation.is_none() {
             self.catch_up(&mut batches).await?;
         }
+        self.report_backlog(0, delivered);
         debug_assert!(self.dirty.is_empty(), "a step returns every event that it has queued");
         Ok(batches)
     }
@@ -283,13 +288,23 @@ impl Cursor {
         // Read the published revision first, and then the inbox, which lists the revisions with events for this stream.
         // The publisher writes them in the opposite order, so no event up to that revision is missed.
         self.head = self.head.max(self.hub.revision());
-        if let Some(span) = self.inbox.take() {
+        let (span, events) = self.inbox.take();
+        if let Some(span) = span {
             self.head = self.head.max(span.last);
             self.unread = Some(span.join(self.unread));
         }
         debug_assert!(self.position <= self.head, "a stream passes only published revisions");
         self.unread = self.unread.filter(|span| span.last > self.position);
         self.position = self.unread.map_or(self.head, |span| self.position.max(span.first - 1));
+        self.report_backlog(events, 0);
+    }
+
+    /// Updates the numbers for [`Hub::backlog`], which must see them even if this stream is never polled again.
+    fn report_backlog(&self, taken: usize, delivered: usize) {
+        let Inbox { taken_events, synced_watchers, .. } = &*self.inbox;
+        let events = (taken_events.load(Ordering::Relaxed) + taken).saturating_sub(delivered);
+        taken_events.store(if self.unread.is_some() { events } else { 0 }, Ordering::Relaxed);
+        synced_watchers.store(self.watchers.len() - self.unsynced_count, Ordering::Relaxed);
     }
 
     /// Matches unread revisions in the ring buffer against the watchers, until there are enough events for one

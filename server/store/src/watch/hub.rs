@@ -17,6 +17,8 @@ use crate::kv::revision::Revision;
 
 /// The limits of one stream shrink by at most this factor. Its connection's buffers then take more than its events.
 const MAX_SHRINK: usize = 16;
+/// The watchers of a stream with more pending events count as slow. etcd's stream buffers this many responses.
+const SLOW_EVENTS: usize = 128;
 
 /// Fans out events from the writer to the watch streams. Clones are cheap and refer to the same hub.
 #[derive(Debug, Clone)]
@@ -100,19 +102,19 @@ impl Counters {
         self.streams.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of watchers that lag and read history.
-    pub fn slow_watchers(&self) -> i64 {
-        self.slow_watchers.load(Ordering::Relaxed)
-    }
-
-    /// Returns the number of events that are ready but not yet accepted by their client's connection.
-    pub fn pending_events(&self) -> i64 {
-        self.pending_events.load(Ordering::Relaxed)
-    }
-
+    /// Counts the events in responses that wait for their connection.
     pub fn add_pending_events(&self, change: i64) {
         self.pending_events.fetch_add(change, Ordering::Relaxed);
     }
+}
+
+/// How far the watch streams lag.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Watchers that read history, or whose stream has many pending events.
+    pub slow_watchers: i64,
+    /// Events that their client's connection hasn't accepted yet, except those that must be read from history.
+    pub pending_events: i64,
 }
 
 #[derive(Debug)]
@@ -245,6 +247,21 @@ impl Hub {
 
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
+    }
+
+    /// Visits every stream, so it is meant for scrapes.
+    pub fn backlog(&self) -> Backlog {
+        let mut slow_watchers = self.counters().slow_watchers.load(Ordering::Relaxed);
+        let mut pending_events = self.counters().pending_events.load(Ordering::Relaxed);
+        let inboxes = self.shared.index.lock().inboxes.clone();
+        for inbox in inboxes.iter().flatten() {
+            let events = inbox.pending_events();
+            pending_events += events as i64;
+            if events > SLOW_EVENTS {
+                slow_watchers += inbox.synced_watchers.load(Ordering::Relaxed) as i64;
+            }
+        }
+        Backlog { slow_watchers, pending_events }
     }
 
     /// Frees old events from the in-memory buffer. Call it periodically: each call evicts the events that were already

@@ -1,6 +1,6 @@
 //! A watch stream's inbox: the range of revisions that it has yet to read.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -9,7 +9,11 @@ use tokio::sync::Notify;
 /// and the last revision are stored, so the size doesn't grow.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    span: Mutex<Option<RevisionSpan>>,
+    /// The revisions, and the number of events that were added with them.
+    unread: Mutex<(Option<RevisionSpan>, usize)>,
+    /// For metrics: the events that the stream has taken but not delivered, and the watchers that wait behind them.
+    pub(super) taken_events: AtomicUsize,
+    pub(super) synced_watchers: AtomicUsize,
     notify: Notify,
     /// Sequence number of the last `Hub::publish` call with an event for the stream, so that each call wakes the stream
     /// only once.
@@ -38,18 +42,24 @@ impl Inbox {
     /// stream. That happens once per `Hub::publish` call, which `publication` identifies.
     pub(super) fn add(&self, span: RevisionSpan, publication: u64) -> bool {
         {
-            let mut held = self.span.lock();
+            let (held, events) = &mut *self.unread.lock();
             *held = Some(span.join(*held));
+            *events += 1;
         }
         self.publication.swap(publication, Ordering::Relaxed) != publication
     }
 
-    pub(super) fn take(&self) -> Option<RevisionSpan> {
-        self.span.lock().take()
+    pub(super) fn take(&self) -> (Option<RevisionSpan>, usize) {
+        std::mem::take(&mut *self.unread.lock())
+    }
+
+    /// Estimates the number of events that the stream has yet to deliver.
+    pub(super) fn pending_events(&self) -> usize {
+        self.unread.lock().1 + self.taken_events.load(Ordering::Relaxed)
     }
 
     pub(super) fn has_unread(&self) -> bool {
-        self.span.lock().is_some()
+        self.unread.lock().0.is_some()
     }
 
     pub(super) fn wake(&self) {

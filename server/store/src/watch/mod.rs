@@ -25,7 +25,7 @@ pub use cursor::{CreateError, CreatedWatcher, Cursor};
 pub use delivery::{Delivery, Fragments, WatchBatch};
 pub use frame::{Event, Frame, Gap, Kind, Subscription};
 pub use history::{Error, EventVisitor, History, KeyFilter};
-pub use hub::{Counters, Hub, Options};
+pub use hub::{Backlog, Counters, Hub, Options};
 pub use large::WatchedEvents;
 pub use memory::MemoryHistory;
 pub use range::{KeyBounds, Range};
@@ -320,7 +320,7 @@ mod tests {
             }
             let watchers: usize = self.streams.iter().map(|(_, received)| received.len()).sum();
             assert_eq!(self.hub.counters().watchers(), watchers as i64);
-            assert_eq!(self.hub.counters().slow_watchers(), 0);
+            assert_eq!(self.hub.backlog(), Backlog::default());
             self.streams.clear();
             assert_eq!((self.hub.counters().watchers(), self.hub.counters().streams()), (0, 0));
         }

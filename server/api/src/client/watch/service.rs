@@ -443,7 +443,7 @@ mod tests {
         // The oldest revision may exceed the limit.
         assert!(member.hub.ring_bytes() <= 100_000 + 10_500);
         assert_eq!(stream.revisions(301).await, (2..=301).collect::<Vec<_>>());
-        assert_eq!(member.hub.counters().pending_events(), 0);
+        assert_eq!(member.hub.backlog().pending_events, 0);
     }
 
     #[tokio::test]
@@ -534,5 +534,19 @@ mod tests {
             assert_eq!((response.events.len(), response.fragment, revision(&response) == 1), (1, left > 0, left > 0));
         }
         assert!(stream.next().await.canceled);
+    }
+
+    #[tokio::test]
+    async fn watcher_counts_as_slow_while_its_stream_is_not_polled() {
+        let member = TestMember::with_defaults().await;
+        let (mut stuck, mut idle) = (member.watch().await, member.watch().await);
+        stuck.create(single_key("a")).await;
+        idle.create(single_key("b")).await;
+        for _ in 0..200 {
+            member.put("a", "1");
+        }
+        assert_eq!(member.hub.backlog(), store::Backlog { slow_watchers: 1, pending_events: 200 });
+        stuck.revisions(201).await;
+        assert_eq!(member.hub.backlog(), store::Backlog::default());
     }
 }
