@@ -30,6 +30,8 @@ pub trait Observer: Send + Sync {
     fn snapshot_transfer_started(&self, member_id: u64, direction: Direction);
     /// A snapshot transfer finished. `took` is `None` if it failed.
     fn snapshot_transfer_finished(&self, member_id: u64, direction: Direction, took: Option<Duration>);
+    /// A received snapshot became durable, this long after its last byte was written.
+    fn snapshot_synced(&self, took: Duration);
     /// Installation of a received snapshot started or, if `in_progress` is false, finished.
     fn installing(&self, in_progress: bool);
 }
@@ -51,6 +53,7 @@ impl Observer for NoopObserver {
     fn applied(&self, _: usize, _: u64, _: Duration) {}
     fn snapshot_transfer_started(&self, _: u64, _: Direction) {}
     fn snapshot_transfer_finished(&self, _: u64, _: Direction, _: Option<Duration>) {}
+    fn snapshot_synced(&self, _: Duration) {}
     fn installing(&self, _: bool) {}
 }
 

@@ -24,7 +24,6 @@ use quorate_proto::takeover::takeover_server::TakeoverServer;
 use quorate_telemetry::metrics::Metrics;
 use quorate_telemetry::traces::{RpcSpan, Traces};
 use tonic::Status;
-use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
@@ -32,7 +31,7 @@ use super::hook::Hooked;
 use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
-use super::rpc_tracker::RpcTracker;
+use super::rpc_tracker::{RequestBody, RpcTracker};
 use super::{auth, cluster, concurrency, decode_error, health, insight, lease, maintenance, policy, takeover, watch};
 use crate::headers::{header, is_grpc};
 use crate::listener::ResponseFuture;
@@ -141,11 +140,11 @@ impl Services {
     }
 
     pub fn serve(&self, request: Request<Incoming>) -> ResponseFuture {
-        if is_grpc(&request) { self.call(request.map(Body::new)) } else { self.serve_http(request) }
+        if is_grpc(&request) { self.call(request) } else { self.serve_http(request) }
     }
 
     /// Dispatches a gRPC request, which may come from the network or from within this process.
-    pub fn call(&self, request: Request<Body>) -> ResponseFuture {
+    pub fn call(&self, request: Request<impl RequestBody>) -> ResponseFuture {
         let in_process = request.extensions().get::<large::InProcess>().is_some();
         let path = request.uri().path();
         let rpc = self.metrics.rpcs.get(path);
@@ -153,14 +152,16 @@ impl Services {
         let span =
             self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.start_rpc(path, request.headers()));
         let context = span.as_ref().map(RpcSpan::context);
-        let tracker = RpcTracker::start(rpc, span);
+        let tracker = RpcTracker::start(&self.metrics, rpc, span);
         let admitted = check_timeout(request.headers())
             .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));
         if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
             tracker.finish(refused.code());
             return Box::pin(std::future::ready(Ok(refused.into_http())));
         }
-        let service = path.strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
+        let request = tracker.on_request(request);
+        let service =
+            request.uri().path().strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
         let future = match service {
             Some("etcdserverpb.KV") => self.kv.clone().call(request),
             Some("etcdserverpb.Watch") => self.watch.clone().call(request),

@@ -252,6 +252,7 @@ impl<'a> PeerHandler<'a> {
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
     {
         let received = incoming.finish().await?;
+        self.0.local().observer.snapshot_synced(received.sync_duration);
         if let Err(error) = received.check(&self.0.local().store).await {
             if matches!(error, snapshot::Error::Store(store::Error::DivergedHistory)) {
                 self.declare_committed_lost();

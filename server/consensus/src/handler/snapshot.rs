@@ -82,6 +82,8 @@ struct StagingDir {
 pub struct ReceivedSnapshot {
     pub vote: Vote,
     pub snapshot: Snapshot,
+    /// Time for the fsyncs after the last write.
+    pub sync_duration: Duration,
 }
 
 impl ReceivedSnapshot {
@@ -147,6 +149,7 @@ where
         let vote = wire::vote_from_wire(self.head.vote.take())?;
         let mut syncs = JoinSet::new();
         let written = self.write_all(&mut syncs).await;
+        let written_at = Instant::now();
         // Finish the fsyncs even if the transfer failed, so that a retry can reuse the complete files.
         while let Some(synced) = syncs.join_next().await {
             synced.map_err(io::Error::other)??;
@@ -168,7 +171,11 @@ where
             note = "received a raft snapshot",
             "received and saved database snapshot"
         );
-        Ok(ReceivedSnapshot { vote, snapshot: Snapshot { meta, snapshot: snapshot_dir } })
+        Ok(ReceivedSnapshot {
+            vote,
+            snapshot: Snapshot { meta, snapshot: snapshot_dir },
+            sync_duration: written_at.elapsed(),
+        })
     }
 
     /// The last fsync of each file runs in `syncs`, because fsync is slow even for small files.
