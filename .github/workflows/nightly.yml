@@ -1,4 +1,4 @@
-# All tests and the advisories. Also simulation, mutation testing and fuzzing beyond the fixed seeds and corpus.
+# All tests and the advisories. Also chaos trials, simulation, mutation testing and fuzzing with new seeds.
 name: nightly
 on:
   schedule:
@@ -11,6 +11,27 @@ permissions:
 jobs:
   test-all:
     uses: ./.github/workflows/test-all.yml
+
+  chaos:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95.0-bookworm
+      # Trials create cgroups and loop devices.
+      options: --privileged --cgroupns=host --volume /dev:/dev
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          cache: chaos
+      - run: make chaos ARGS="--minutes 120 --jobs 4"
+      - if: failure()
+        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with:
+          name: chaos
+          path: bin/chaos
 
   search:
     runs-on: ubuntu-24.04

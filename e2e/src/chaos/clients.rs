@@ -150,12 +150,6 @@ async fn read(mut lines: Lines<BufReader<ChildStdout>>, results: Arc<Mutex<Resul
     }
 }
 
-impl Probe {
-    pub fn is_for_one_member(&self) -> bool {
-        self.target != "all"
-    }
-}
-
 impl fmt::Display for Probe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} through {}", self.name, self.target)

@@ -95,7 +95,7 @@ fn unavailability(etcd: &StageReport, ours: &StageReport) -> Option<String> {
 
 fn allowed_elections(trial: &Trial, etcd: &StageReport) -> u64 {
     // Clients learn the term from responses.
-    if etcd.probes.iter().any(|(probe, availability)| probe.is_for_one_member() && !availability.is_served) {
+    if !etcd.is_served() {
         return u64::MAX;
     }
     // Quorate moves leadership away from these disks, by design.

@@ -77,6 +77,11 @@ impl StageReport {
         Self { elections: term_at(span.end).saturating_sub(term_at(span.start)), probes: probes.collect(), span }
     }
 
+    /// Ignores the client with all endpoints, because it keeps using members that can't serve.
+    pub fn is_served(&self) -> bool {
+        self.probes.iter().all(|(probe, availability)| probe.target == "all" || availability.is_served)
+    }
+
     pub fn seconds(&self) -> f64 {
         self.span.end - self.span.start
     }

@@ -127,10 +127,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The client with all endpoints isn't awaited, because it keeps using members that can't serve.
     fn is_served(&self, observed: &Observed) -> bool {
-        let stage = observed.report(&self.cluster.trial, &self.clients.results().samples);
-        stage.probes.iter().all(|(probe, availability)| !probe.is_for_one_member() || availability.is_served)
+        observed.report(&self.cluster.trial, &self.clients.results().samples).is_served()
     }
 
     fn record_peaks(&mut self) -> Result<(), Error> {

@@ -1,5 +1,6 @@
 //! Kills, pauses and restarts members of a three-member cluster under continuous client load.
 
+mod chaos;
 pub(crate) mod crashes;
 pub(crate) mod faults;
 pub(crate) mod framed;
