@@ -14,7 +14,7 @@ jobs:
     # test.yml explains the options.
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --cgroupns=host --volume /tmp --sysctl net.ipv6.conf.all.disable_ipv6=0
+      options: --privileged --cgroupns=host --volume /dev:/dev --volume /tmp --sysctl net.ipv6.conf.all.disable_ipv6=0
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2

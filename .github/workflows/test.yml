@@ -12,10 +12,10 @@ jobs:
   make:
     runs-on: ubuntu-24.04
     # Privileged, because the tests create networks and containers. /tmp is a volume, because containerd's overlayfs
-    # can't be nested in Docker's. Memory limits need the host's root cgroup.
+    # can't be nested in Docker's. Memory limits need the host's root cgroup, and new loop devices its /dev.
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged --cgroupns=host --volume /tmp --sysctl net.ipv6.conf.all.disable_ipv6=0
+      options: --privileged --cgroupns=host --volume /dev:/dev --volume /tmp --sysctl net.ipv6.conf.all.disable_ipv6=0
     timeout-minutes: 120
     strategy:
       fail-fast: false
