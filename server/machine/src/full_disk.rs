@@ -155,6 +155,7 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     pub fn from_path(dir: &Path) -> io::Result<Self> {
+        crate::threads::debug_assert_may_block();
         let disk = statvfs(dir)?;
         // Root can also use the file system's reserved blocks.
         let free = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };

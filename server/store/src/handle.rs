@@ -33,6 +33,9 @@ use super::watch::Hub;
 use super::{kv, open, partial};
 
 /// Gives read access to the store. Clones are cheap and refer to the same store.
+///
+/// Methods that read keys, leases, quotas or files can wait for the disk. On the async runtime, call their `try_`
+/// variants, and use a blocking thread if those return `None`.
 #[derive(Clone)]
 pub struct Store {
     pub(super) shared: Arc<Shared>,
@@ -87,9 +90,8 @@ impl Store {
         kv::range(&self.shared, request)
     }
 
-    /// Serves a short range request on an async runtime thread. Returns `None` if a large write holds the state lock;
-    /// the caller must then call [`Store::range`] on a blocking thread.
-    pub fn try_range(&self, request: &pb::RangeRequest) -> Option<Result<pb::RangeResponse, Error>> {
+    /// Like [`Store::range`], but returns `None` unless the request is valid, and its few rows are in memory.
+    pub fn try_range(&self, request: &pb::RangeRequest) -> Option<pb::RangeResponse> {
         let response = kv::try_range(&self.shared, request)?;
         self.shared.notify(|observer| observer.on_ranges(1));
         Some(response)
@@ -98,12 +100,6 @@ impl Store {
     /// Fails if a read has no memory to convert its response, which takes `bytes`.
     pub fn check_read_memory(&self, bytes: usize) -> Result<(), Error> {
         kv::ReadMemory::new(self.shared.options.is_memory_free).reserve(bytes)
-    }
-
-    /// Returns false if a large write holds the state lock. Methods that need the lock, such as [`Store::lease`], must
-    /// then be called on a blocking thread.
-    pub fn is_uncontended(&self) -> bool {
-        self.shared.try_read().is_some()
     }
 
     /// Sets the observer to which the store reports its work. Only the first call has an effect.
@@ -150,7 +146,7 @@ impl Store {
 
     /// Returns the current membership, in `raft`'s encoding, and the position of its log entry.
     pub fn membership(&self) -> Option<(Position, Bytes)> {
-        self.shared.read().membership.clone()
+        self.shared.applied.lock().membership.clone()
     }
 
     /// Makes all applied entries durable, and returns the position of the last one. After a crash, only later entries
@@ -202,8 +198,8 @@ impl Store {
     /// Returns the term of an applied entry, even if it was purged from the Raft log. `None` if the entry isn't
     /// applied, or if its term isn't known.
     pub fn term_of(&self, index: u64) -> Option<u64> {
-        let state = self.shared.read();
-        state.terms.at(index).filter(|_| index <= state.applied.index)
+        let applied = self.shared.applied.lock();
+        applied.terms.at(index).filter(|_| index <= applied.position.index)
     }
 
     /// Returns a running checksum of this member's key writes, which members compare to detect diverged data. `None` if
@@ -261,6 +257,13 @@ impl Store {
         read(self.shared.read().leases.keys(id))
     }
 
+    /// Like [`Store::with_lease_keys`], but returns `None` if the store is locked or the lease has many keys.
+    pub fn try_with_lease_keys<T>(&self, id: i64, read: impl FnOnce(LeaseKeys<'_>) -> T) -> Option<T> {
+        let state = self.shared.try_read()?;
+        let keys = state.leases.keys(id);
+        (keys.len() <= kv::MAX_INLINE_KEYS).then(|| read(keys))
+    }
+
     /// Returns all leases without their keys, in ascending order of their IDs.
     pub fn lease_ttls(&self) -> Vec<LeaseView> {
         let mut leases = self.shared.read().leases.ttls();
@@ -313,13 +316,15 @@ impl Store {
     /// Returns true if the store can be written to. After some failures, RocksDB rejects all writes until it is opened
     /// again.
     pub fn is_writable(&self) -> bool {
-        self.shared.read().backend.wait_writable().is_ok()
+        let backend = self.shared.read().backend.clone();
+        backend.wait_writable().is_ok()
     }
 
     /// Returns true if a RocksDB flush or compaction has failed since the store was opened. After such a failure,
     /// RocksDB skips every compaction whose input files are larger than the free disk space.
     pub fn has_background_errors(&self) -> bool {
-        self.shared.read().backend.has_background_errors()
+        let backend = self.shared.read().backend.clone();
+        backend.has_background_errors()
     }
 
     /// Returns the disk space held by files that are still being written or are obsolete.
@@ -370,8 +375,7 @@ impl Store {
 
     /// Returns the number of keys that exist at the current revision.
     pub fn key_count(&self) -> usize {
-        let everything = kv::index::KeyRange::all();
-        self.shared.read().index.count(&everything)
+        self.shared.applied.lock().key_count
     }
 }
 

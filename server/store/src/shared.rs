@@ -1,13 +1,15 @@
 //! The data that all handles of one store share.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use quorate_format::position::Position;
+use quorate_machine::threads::debug_assert_may_block;
 use tokio::sync::watch;
 
 use super::alarm::Alarms;
@@ -17,7 +19,9 @@ use super::backend::View;
 use super::cluster::Cluster;
 use super::error::Error;
 use super::integrity::checksums::Checksums;
+use super::integrity::terms::TermHistory;
 use super::kv::hash::HashKv;
+use super::kv::index::KeyRange;
 use super::observer::Observer;
 use super::options::Options;
 use super::policy::Policy;
@@ -28,8 +32,20 @@ use super::state::State;
 /// Longest time that an async runtime thread waits for the state lock.
 const TRY_READ_TIMEOUT: Duration = Duration::from_micros(200);
 
+/// Copies of values in [`State`] that belong to one applied position.
+#[derive(Default)]
+pub(super) struct Applied {
+    pub position: Position,
+    pub membership: Option<(Position, Bytes)>,
+    pub terms: TermHistory,
+    pub key_count: usize,
+}
+
 pub(super) struct Shared {
+    /// The writer reads rows from disk while it holds this lock, so runtime threads must use [`Shared::try_read`].
     state: RwLock<State>,
+    /// Whether [`Shared::try_read`] has timed out during the current write.
+    is_contended: AtomicBool,
     /// Locked while rows are written.
     writing: Mutex<()>,
     /// Copies of values in [`State`], which can be read without locking it.
@@ -37,7 +53,7 @@ pub(super) struct Shared {
     compacted: AtomicI64,
     total_bytes: AtomicI64,
     in_use_bytes: AtomicI64,
-    applied: Mutex<Position>,
+    pub applied: Mutex<Applied>,
     alarms: ArcSwap<Alarms>,
     cluster: ArcSwap<Cluster>,
     auth: ArcSwap<AuthStore>,
@@ -78,6 +94,7 @@ impl Shared {
             checksums: Mutex::new(checksums),
             finished: watch::Sender::new(state.finished),
             state: RwLock::new(state),
+            is_contended: AtomicBool::new(false),
             writing: Mutex::default(),
             options,
             rules: Mutex::default(),
@@ -90,12 +107,19 @@ impl Shared {
     }
 
     pub(super) fn read(&self) -> RwLockReadGuard<'_, State> {
+        debug_assert_may_block();
         self.state.read()
     }
 
-    /// Like [`Shared::read`], but returns `None` if a large write keeps the state locked.
+    /// Like [`Shared::read`], but returns `None` if a large or slow write keeps the state locked.
     pub(super) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
-        self.state.try_read_for(TRY_READ_TIMEOUT)
+        // Only one caller waits for each write. The timeouts of thousands of requests would add up to an election.
+        let was_contended = self.is_contended.load(Ordering::Relaxed);
+        let state = if was_contended { self.state.try_read() } else { self.state.try_read_for(TRY_READ_TIMEOUT) };
+        if state.is_none() != was_contended {
+            self.is_contended.store(state.is_none(), Ordering::Relaxed);
+        }
+        state
     }
 
     /// Calls `read` with a snapshot of all rows. It is taken under the state lock, so it has no partial revision.
@@ -110,6 +134,7 @@ impl Shared {
     /// Locks the state for changes. A caller that changes a value copied by [`Shared::publish`] must call that function
     /// before it unlocks the state.
     pub(super) fn write(&self) -> RwLockWriteGuard<'_, State> {
+        debug_assert_may_block();
         self.state.write()
     }
 
@@ -143,11 +168,17 @@ impl Shared {
 
     pub(super) fn publish(&self, state: &State) {
         debug_assert!(state.compacted <= state.revision, "the current revision is readable");
+        self.is_contended.store(false, Ordering::Relaxed);
         let size = state.size();
         self.total_bytes.store(size.total, Ordering::Release);
         self.in_use_bytes.store(size.in_use, Ordering::Release);
         self.compacted.store(state.compacted, Ordering::Release);
-        *self.applied.lock() = state.applied;
+        *self.applied.lock() = Applied {
+            position: state.applied,
+            membership: state.membership.clone(),
+            terms: state.terms.clone(),
+            key_count: state.index.count(&KeyRange::all()),
+        };
         store_if_changed(&state.alarms, &self.alarms);
         store_if_changed(&state.cluster, &self.cluster);
         if store_if_changed(&state.auth, &self.auth) {
@@ -174,7 +205,7 @@ impl Shared {
     }
 
     pub(super) fn applied(&self) -> Position {
-        *self.applied.lock()
+        self.applied.lock().position
     }
 
     pub(super) fn alarms(&self) -> Arc<Alarms> {

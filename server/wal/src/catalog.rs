@@ -89,13 +89,13 @@ impl Catalog {
         self.segments.front().filter(|oldest| oldest.highest_index <= index && oldest.name.sequence < sequence)
     }
 
-    pub(super) fn remove_oldest(&mut self) {
+    pub(super) fn remove_oldest(&mut self) -> Option<Segment> {
         debug_assert!(self.segments.len() > 1, "the active segment is never removed");
-        if let Some(segment) = self.segments.pop_front() {
-            while self.seek_points.front().is_some_and(|seek_point| seek_point.sequence <= segment.name.sequence) {
-                self.seek_points.pop_front();
-            }
+        let segment = self.segments.pop_front()?;
+        while self.seek_points.front().is_some_and(|seek_point| seek_point.sequence <= segment.name.sequence) {
+            self.seek_points.pop_front();
         }
+        Some(segment)
     }
 
     pub(super) fn segment_count(&self) -> usize {

@@ -234,7 +234,13 @@ impl Wal {
     /// blocks the thread and verifies their checksums. Returns fewer entries if the WAL ends before the range does, or
     /// if their data would exceed `limit_bytes`. But it always returns at least one entry if the range has any.
     pub fn read(&self, range: Range<u64>, limit_bytes: usize) -> Result<Vec<Entry>, Error> {
+        quorate_machine::threads::debug_assert_may_block();
         read::read(self.shared(), range, limit_bytes)
+    }
+
+    /// Like [`read`](Self::read), but never blocks: returns `None` unless the entries are in memory.
+    pub fn read_cached(&self, range: Range<u64>, limit_bytes: usize) -> Option<Vec<Entry>> {
+        read::read_cached(self.shared(), range, limit_bytes)
     }
 
     /// Verifies the checksums of about `limit_bytes` of entries from index `start`, bypassing the cache. Blocks the

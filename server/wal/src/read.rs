@@ -12,7 +12,7 @@ use super::catalog::EntryRun;
 use super::disk::File;
 use super::entry::Entry;
 use super::error::Error;
-use super::shared::Shared;
+use super::shared::{Shared, State};
 
 /// Buffer size for segment reads.
 pub(super) const READ_BYTES: usize = 128 << 10;
@@ -33,12 +33,8 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
             return Err(Error::Purged { index: range.start, first_index });
         }
         let memory_from = state.tail.first_index().unwrap_or(end).max(range.start);
-        let recent = |limit: &mut SizeLimit| -> Vec<Entry> {
-            let wanted = usize::try_from(end.saturating_sub(memory_from)).unwrap_or(usize::MAX);
-            state.tail.entries_from(memory_from).take(wanted).take_while(|entry| limit.admit(entry)).cloned().collect()
-        };
         if memory_from == range.start {
-            return Ok(recent(&mut limit));
+            return Ok(from_tail(&state, memory_from..end, limit_bytes));
         }
         mark!("wal: evicted entries are read from disk");
         let disk_end = memory_from.min(end);
@@ -46,7 +42,7 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
             state.catalog.runs(range.start, disk_end).ok_or(Error::Purged { index: range.start, first_index })?;
         // It isn't known yet how much of the size limit the entries on disk will use, so this may clone too many cached
         // entries. That is cheap, because clones share their data.
-        (runs, recent(&mut limit.clone()))
+        (runs, from_tail(&state, memory_from..end, limit_bytes))
     };
 
     for run in runs {
@@ -58,6 +54,21 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
     entries.extend(recent.into_iter().take_while(|entry| limit.admit(entry)));
     debug_assert!(entries.iter().zip(range).all(|(entry, index)| entry.position.index == index));
     Ok(entries)
+}
+
+pub(super) fn read_cached(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Option<Vec<Entry>> {
+    let state = shared.state.lock();
+    if range.is_empty() || range.start > state.last.index {
+        return Some(Vec::new());
+    }
+    let is_cached = range.start > state.purged.index && range.start >= state.tail.first_index()?;
+    is_cached.then(|| from_tail(&state, range, limit_bytes))
+}
+
+fn from_tail(state: &State, range: Range<u64>, limit_bytes: usize) -> Vec<Entry> {
+    let mut limit = SizeLimit { limit_bytes, used_bytes: 0, full: false };
+    let wanted = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
+    state.tail.entries_from(range.start).take(wanted).take_while(|entry| limit.admit(entry)).cloned().collect()
 }
 
 /// Verifies the checksums of about `limit_bytes` of entries from index `start`, bypassing the cache. Returns the next
@@ -117,7 +128,6 @@ fn read_run(run: &EntryRun, start: u64, limit: &mut SizeLimit, entries: &mut Vec
 }
 
 /// Tracks the bytes read against the caller's limit.
-#[derive(Clone)]
 struct SizeLimit {
     limit_bytes: usize,
     used_bytes: usize,

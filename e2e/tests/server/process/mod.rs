@@ -3,5 +3,6 @@
 pub(crate) mod apply_memory;
 pub(crate) mod debugging;
 pub(crate) mod memory;
+mod runtime_io;
 pub(crate) mod systemd;
 pub(crate) mod traces;

@@ -84,15 +84,10 @@ async fn renew(
     let registry = member.store().auth();
     // Any user or role may have changed since `identify`. An error would end the stream, with all its leases.
     let caller = member.authenticator().at_revision(credentials, caller, registry.revision());
-    let authorize = move |store: &Store| {
-        caller.check_authenticated(&registry)?;
-        if registry.enabled() {
-            store.with_lease_keys(id, |keys| caller.check_write_all(&registry, keys))
-        } else {
-            Ok(())
-        }
-    };
-    member.read_store(authorize).await?.map_err(status::auth)?;
+    caller.check_authenticated(&registry).map_err(status::auth)?;
+    if registry.enabled() {
+        member.read_lease_keys(id, move |keys| caller.check_write_all(&registry, keys)).await?.map_err(status::auth)?;
+    }
     // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
     // revision read later would wrongly tell the client that the lease still existed at that revision.
     let header = Some(member.header(member.store().revision()));
@@ -171,15 +166,12 @@ impl Lease for Service {
         self.member.raft().read_barrier().await.map_err(status::raft)?;
         // Read the revision first, so that the header is never newer than the lease state in the response.
         let header = Some(self.member.header(self.member.store().revision()));
-        let lease = self
-            .member
-            .read_store(move |store| if request.keys { store.lease(id) } else { store.lease_ttl(id) })
-            .await?;
-        let authorize = |caller: &Caller, registry: &AuthStore| {
-            caller.check_authenticated(registry)?;
-            lease.as_ref().map_or(Ok(()), |lease| caller.check_read_all(registry, &lease.keys))
+        let read = move |store: &Store, caller: &Caller, registry: &AuthStore| {
+            let lease = if request.keys { store.lease(id) } else { store.lease_ttl(id) };
+            caller.check_read_all(registry, lease.iter().flat_map(|lease| &lease.keys))?;
+            Ok(lease)
         };
-        let permit = self.member.authorize(&credentials, authorize).await?;
+        let (lease, permit) = self.member.read_authorized(&credentials, read).await?;
         let Some(lease) = lease else {
             return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
@@ -196,14 +188,16 @@ impl Lease for Service {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (credentials, _) = Credentials::split(request);
-        let ids = self.member.read_store(Store::leases).await?;
-        let authorize = |caller: &Caller, registry: &AuthStore| {
-            caller.check_authenticated(registry)?;
-            let may_see =
-                |id: &i64| self.member.store().with_lease_keys(*id, |keys| caller.check_read_all(registry, keys));
-            if registry.enabled() { ids.iter().try_for_each(may_see) } else { Ok(()) }
+        let read = |store: &Store, caller: &Caller, registry: &AuthStore| {
+            let ids = store.leases();
+            if registry.enabled() {
+                ids.iter()
+                    .try_for_each(|id| store.with_lease_keys(*id, |keys| caller.check_read_all(registry, keys)))?;
+            }
+            Ok(ids)
         };
-        self.member.authorize(&credentials, authorize).await?.confirm(&self.member)?;
+        let (ids, permit) = self.member.read_authorized(&credentials, read).await?;
+        permit.confirm(&self.member)?;
         let header = Some(self.member.header(self.member.store().revision()));
         let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         Ok(Response::new(pb::LeaseLeasesResponse { header, leases }))

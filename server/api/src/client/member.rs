@@ -7,17 +7,16 @@ use futures::future::{BoxFuture, FutureExt};
 use quorate_activity::Client;
 use quorate_config::Config;
 use quorate_consensus as consensus;
-use quorate_machine::threads;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::auth::{AuthError, AuthStore, Caller};
-use quorate_store::{self as store, Store, apply};
+use quorate_store::{self as store, LeaseKeys, Store, apply};
 use tonic::Status;
 
 use super::auth::{Authenticator, Credentials};
 use super::hook::Hook;
 use super::kv::guard;
-use super::kv::long_reads::LongReadLimiter;
 use super::kv::quota::{self, NoSpace};
+use super::kv::read_limiter::ReadLimiter;
 use crate::listener::Remote;
 use crate::status;
 
@@ -32,7 +31,9 @@ struct Inner {
     store: Store,
     authenticator: Authenticator,
     limits: Limits,
-    long_reads: LongReadLimiter,
+    long_reads: ReadLimiter,
+    short_reads: ReadLimiter,
+    state_reads: ReadLimiter,
     hook: Hook,
 }
 
@@ -75,8 +76,8 @@ impl Member {
         limits: Limits,
         hook: Hook,
     ) -> Self {
-        let long_reads = LongReadLimiter::default();
-        Self(Arc::new(Inner { raft, store, authenticator, limits, long_reads, hook }))
+        let (long_reads, short_reads, state_reads) = (ReadLimiter::long(), ReadLimiter::short(), ReadLimiter::state());
+        Self(Arc::new(Inner { raft, store, authenticator, limits, long_reads, short_reads, state_reads, hook }))
     }
 
     pub fn raft(&self) -> &consensus::Handle {
@@ -87,20 +88,32 @@ impl Member {
         &self.0.store
     }
 
-    /// Reads the store. If a large write holds its lock, `read` runs on a blocking thread, so that it doesn't stall
-    /// client and peer traffic.
+    /// Reads the store's in-memory state on a blocking thread, because a slow write may hold its lock.
     pub async fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        if self.0.store.is_uncontended() {
-            return Ok(read(&self.0.store));
-        }
         let store = self.0.store.clone();
-        threads::spawn_blocking(move || read(&store)).await.map_err(|error| Status::internal(error.to_string()))
+        self.0.state_reads.run(move || read(&store)).await
     }
 
-    pub fn long_reads(&self) -> &LongReadLimiter {
+    /// Reads the keys of a lease, without a blocking thread if possible.
+    pub async fn read_lease_keys<T: Send + 'static>(
+        &self,
+        id: i64,
+        read: impl Fn(LeaseKeys<'_>) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        if let Some(result) = self.0.store.try_with_lease_keys(id, &read) {
+            return Ok(result);
+        }
+        self.read_store(move |store| store.with_lease_keys(id, read)).await
+    }
+
+    pub fn short_reads(&self) -> &ReadLimiter {
+        &self.0.short_reads
+    }
+
+    pub fn long_reads(&self) -> &ReadLimiter {
         &self.0.long_reads
     }
 
@@ -158,8 +171,21 @@ impl Member {
         let caller = self.identify(credentials).await?;
         let registry = self.0.store.auth();
         authorize(&caller, &registry).map_err(status::auth)?;
-        // A JWT may have an older revision. As in etcd, that matters only to the permission checks for keys.
-        Ok(Permit { revision: if caller.revision == 0 { 0 } else { registry.revision() } })
+        Ok(Permit::new(&caller, &registry))
+    }
+
+    /// Like [`Member::read_store`], for an authenticated caller whose permissions `read` checks.
+    pub async fn read_authorized<T: Send + 'static>(
+        &self,
+        credentials: &Credentials,
+        read: impl FnOnce(&Store, &Caller, &AuthStore) -> Result<T, AuthError> + Send + 'static,
+    ) -> Result<(T, Permit), Status> {
+        let caller = self.identify(credentials).await?;
+        let registry = self.0.store.auth();
+        caller.check_authenticated(&registry).map_err(status::auth)?;
+        let permit = Permit::new(&caller, &registry);
+        let value = self.read_store(move |store| read(store, &caller, &registry)).await?.map_err(status::auth)?;
+        Ok((value, permit))
     }
 
     /// Proposes a client's request, and waits until it is applied. The caller's permission is checked at apply time.
@@ -239,6 +265,11 @@ pub struct Permit {
 }
 
 impl Permit {
+    fn new(caller: &Caller, registry: &AuthStore) -> Self {
+        // A JWT may have an older revision. As in etcd, that matters only to the permission checks for keys.
+        Self { revision: if caller.revision == 0 { 0 } else { registry.revision() } }
+    }
+
     /// Fails if users or roles have changed since the check. The data must then not be sent.
     pub fn confirm(self, member: &Member) -> Result<(), Status> {
         if self.revision != 0 && self.revision != member.store().auth().revision() {

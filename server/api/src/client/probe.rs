@@ -63,6 +63,9 @@ impl admin::Probe for Member {
 
 async fn read_one_key(member: &Member) -> Result<(), String> {
     let request = pb::RangeRequest { key: bytes::Bytes::from_static(b"\0"), limit: 1, ..Default::default() };
+    if member.store().try_range(&request).is_some() {
+        return Ok(());
+    }
     let read = member.read_store(move |store| store.range(&request).map(drop)).await;
     read.map_err(|status| status.message().to_owned())?.map_err(|error| error.to_string())
 }

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
+use quorate_machine::threads;
 use quorate_member::wakeups;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::lease::LeaseChange;
@@ -83,9 +84,14 @@ impl LeaseLoop {
         // This member may have proposed lease revocations before it briefly lost its quorum. Wait until they are
         // applied, so that those leases aren't renewed.
         self.raft.wait_log_applied().await?;
-        let mut clock = LeaseClock::new(Instant::now());
-        let (leases, changes) = self.store.subscribe_leases();
-        let deadlines = Deadlines::restore(&leases, clock.read(Instant::now()), self.extension);
+        let (store, extension) = (self.store.clone(), self.extension);
+        let restored = threads::spawn_blocking(move || {
+            let (leases, changes) = store.subscribe_leases();
+            let mut clock = LeaseClock::new(Instant::now());
+            let deadlines = Deadlines::restore(&leases, clock.read(Instant::now()), extension);
+            (clock, deadlines, changes)
+        });
+        let (clock, deadlines, changes) = restored.await.map_err(|_| consensus::Error::Stopped)?;
         Ok(TermState {
             leader: self,
             term,

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 
 use super::{Disk, File, parent};
 use crate::full_disk;
+use crate::threads::debug_assert_may_block;
 
 /// The real file system. As in etcd, files are accessible only to their owner.
 #[derive(Debug, Clone, Copy, Default)]
@@ -30,34 +31,41 @@ const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        debug_assert_may_block();
         let file =
             fs::OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(FILE_MODE).open(path)?;
         Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
     }
 
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        debug_assert_may_block();
         let file = fs::OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(path)?;
         Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         fs::hard_link(from, to)
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        debug_assert_may_block();
         let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
         Ok(Arc::new(RealFile { file, no_fsync: self.no_fsync }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         fs::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         fs::remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         match fs::remove_dir_all(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
@@ -65,6 +73,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
         let missing = path.ancestors().skip(1).take_while(is_missing).count();
         fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)?;
@@ -74,10 +83,12 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        debug_assert_may_block();
         fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        debug_assert_may_block();
         if self.no_fsync {
             return Ok(());
         }
@@ -85,23 +96,28 @@ impl Disk for RealDisk {
     }
 
     fn exists(&self, path: &Path) -> bool {
+        debug_assert_may_block();
         path.exists()
     }
 
     fn is_symlink(&self, path: &Path) -> bool {
+        debug_assert_may_block();
         path.is_symlink()
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        debug_assert_may_block();
         fs::read(path)
     }
 
     fn age(&self, path: &Path) -> io::Result<Duration> {
+        debug_assert_may_block();
         // The age is zero if the clock was set back.
         Ok(fs::metadata(path)?.modified()?.elapsed().unwrap_or_default())
     }
 
     fn lock(&self, dir: &Path) -> io::Result<Option<fs::File>> {
+        debug_assert_may_block();
         let Ok(handle) = fs::File::open(dir) else { return Ok(None) };
         match handle.try_lock() {
             Ok(()) => Ok(Some(handle)),
@@ -123,18 +139,22 @@ struct RealFile {
 
 impl File for RealFile {
     fn size(&self) -> io::Result<u64> {
+        debug_assert_may_block();
         Ok(self.file.metadata()?.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        debug_assert_may_block();
         FileExt::read_at(&self.file, buffer, offset)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        debug_assert_may_block();
         FileExt::write_all_at(&self.file, bytes, offset)
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
+        debug_assert_may_block();
         if self.file.metadata()?.len() >= size {
             return Ok(());
         }
@@ -156,15 +176,18 @@ impl File for RealFile {
     }
 
     fn evict_from(&self, offset: u64) {
+        debug_assert_may_block();
         // The kernel keeps a folio that is only partly in the range. A failure only leaves the pages cached.
         let _ = rustix::fs::fadvise(&self.file, offset - offset % FOLIO_BYTES_MAX, None, Advice::DontNeed);
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        debug_assert_may_block();
         if self.no_fsync { Ok(()) } else { self.file.sync_data() }
     }
 
     fn sync_all(&self) -> io::Result<()> {
+        debug_assert_may_block();
         if self.no_fsync { Ok(()) } else { self.file.sync_all() }
     }
 }

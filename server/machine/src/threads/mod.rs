@@ -4,11 +4,13 @@
 //! - [`feed()`] drains a blocking iterator into a channel.
 //! - [`DedicatedThread`] owns a value and runs closures on it.
 //! - [`Worker`] runs a job in steps, with pauses in between.
+//! - [`RuntimeChecks`] find such work on the runtime, in development builds.
 //!
 //! After [`simulate`], no threads are spawned. The work runs as tasks instead, so that the simulator controls all
 //! scheduling.
 
 mod blocking;
+mod checks;
 mod dedicated;
 mod feed;
 mod send_and_sync;
@@ -16,6 +18,7 @@ mod simulated;
 mod worker;
 
 pub use blocking::{Task, spawn_blocking};
+pub use checks::{RuntimeChecks, debug_assert_may_block, mark_runtime_threads};
 pub use dedicated::DedicatedThread;
 pub use feed::feed;
 pub use simulated::{LatencyFn, simulate};

@@ -135,10 +135,22 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
 impl Store {
     /// Checks a request against the current alarms and permissions, by the native rules.
     pub fn check_request(&self, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
-        let state = self.shared.read();
-        check_alarms(|alarm| state.alarms.has(alarm), Rules::Native, request)?;
-        Ok(authorize(&state, &state.auth, caller, request)?)
+        check_natively(&self.shared.read(), caller, request)
     }
+
+    /// Like [`Store::check_request`], but returns `None` if the store is locked.
+    pub fn try_check_request(
+        &self,
+        caller: &Caller,
+        request: &pb::InternalRaftRequest,
+    ) -> Option<Result<(), RequestError>> {
+        Some(check_natively(&*self.shared.try_read()?, caller, request))
+    }
+}
+
+fn check_natively(state: &State, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
+    check_alarms(|alarm| state.alarms.has(alarm), Rules::Native, request)?;
+    Ok(authorize(state, &state.auth, caller, request)?)
 }
 
 fn check(state: &State, rules: Rules, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {

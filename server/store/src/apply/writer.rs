@@ -331,15 +331,26 @@ mod tests {
         let mut opened = open(&MemoryBackend::default(), false);
         apply(&mut opened, put("before"));
         let (store, applied) = (opened.0.clone(), opened.0.applied());
-        assert_eq!(store.try_range(&get()).unwrap().unwrap(), store.range(&get()).unwrap());
+        assert_eq!(store.try_range(&get()).unwrap(), store.range(&get()).unwrap());
         // Hold the state lock, as the writer does while it applies a batch.
         let _writing = opened.0.shared.write();
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         thread::spawn(move || {
             let cluster_state = (store.is_removed_member(1), store.member_attributes(), store.cluster_version());
             assert_eq!((cluster_state, store.alarms()), ((false, vec![], None), vec![]));
-            sender.send((store.applied(), store.try_range(&get()).is_none() && !store.is_uncontended()))
+            assert_eq!((store.membership(), store.key_count()), (None, 1));
+            assert_eq!(store.term_of(applied.index), Some(applied.term));
+            assert_eq!(store.try_with_lease_keys(1, |keys| keys.len()), None);
+            sender.send((store.applied(), store.try_range(&get()).is_none()))
         });
         assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok((applied, true)));
+    }
+
+    #[test]
+    fn try_range_leaves_large_values_to_blocking_threads() {
+        let mut opened = open(&MemoryBackend::default(), false);
+        apply(&mut opened, put("x".repeat(2 << 20).leak()));
+        assert!(opened.0.try_range(&get()).is_none());
+        assert!(opened.0.try_range(&pb::RangeRequest { keys_only: true, ..get() }).is_some());
     }
 }

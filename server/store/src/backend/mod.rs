@@ -152,6 +152,12 @@ pub trait Backend: View + Send + Sync {
     /// Returns a view of the current rows. Later writes don't change it.
     fn snapshot(&self) -> Box<dyn View + '_>;
 
+    /// Like [`View::rows`], but returns `None` unless all rows are quickly found in memory. A backend with files must
+    /// override it.
+    fn cached_rows(&self, keys: &[RowKey]) -> Option<Vec<Bytes>> {
+        self.rows(keys).ok()?.into_iter().collect()
+    }
+
     /// Blocks during a write stall (backpressure from flushes and compactions), so that the next [`Backend::write`]
     /// doesn't block.
     fn wait_writable(&self) -> Result<(), Error>;

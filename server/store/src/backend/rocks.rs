@@ -14,12 +14,13 @@ use bytes::{Bytes, BytesMut};
 use quorate_machine::background::YieldTimer;
 use quorate_machine::disk::{Disk, RealDisk};
 use quorate_machine::full_disk::{DiskFullGate, DiskSpace, SST_COMPACTION_BYTES};
+use quorate_machine::threads::debug_assert_may_block;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::PropName;
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    DBCompressionType, FlushOptions, IngestExternalFileOptions, LogLevel, ReadOptions, SstFileWriter, WriteBatch,
-    WriteOptions,
+    DBCompressionType, FlushOptions, IngestExternalFileOptions, LogLevel, ReadOptions, ReadTier, SstFileWriter,
+    WriteBatch, WriteOptions,
 };
 
 use super::{Backend, Batch, Engine, Error, Family, RowKey, RowVisitor, SizeCheck, View};
@@ -47,6 +48,8 @@ const AUTO_ENTRY_CHARGE: usize = 0;
 const MAX_STEPS_BEFORE_SEEK: u32 = 16;
 /// Number of rows in one multi-get. RocksDB splits larger ones into batches of this size.
 const MULTI_GET_ROWS: usize = 32;
+/// Maximum number of point lookups in [`Backend::cached_rows`]. More rows are left to a multi-get.
+const MAX_CACHED_LOOKUPS: usize = 128;
 /// Number of rows that are read between two calls of [`YieldTimer::maybe_yield`], which lets other threads run.
 const ROWS_PER_YIELD_CHECK: usize = 64;
 /// Maximum size of a buffer for copies of rows, unless a single row is larger.
@@ -97,6 +100,7 @@ pub struct RocksBackend {
     db: DB,
     /// The defaults, kept so that a point lookup needn't allocate them.
     read: ReadOptions,
+    cached_read: ReadOptions,
     write: WriteOptions,
     discard: DeleteOnDrop,
     /// Identifies this database in its checkpoints, so that their SST files can be compared by name. It is chosen at
@@ -153,11 +157,13 @@ impl RocksBackend {
     }
 
     fn new(db: DB, dir: &Path, corruption: CorruptionTracker, disk_full_gate: DiskFullGate) -> Self {
+        debug_assert_may_block();
         let mut write = WriteOptions::default();
         write.disable_wal(true);
         Self {
             db,
             read: ReadOptions::default(),
+            cached_read: cached_read_options(),
             write,
             discard: DeleteOnDrop { dir: dir.to_owned(), is_armed: AtomicBool::new(false) },
             source: rand::random(),
@@ -259,6 +265,7 @@ impl RocksBackend {
         options: &ReadOptions,
         mut each: impl FnMut(usize, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        debug_assert_may_block();
         // Each result pins its whole block in memory, so the batch size bounds the memory use.
         for batch in wanted.chunks(MULTI_GET_ROWS) {
             let keys = batch.iter().map(|(_, key)| *key);
@@ -307,6 +314,7 @@ impl RocksBackend {
         each: &mut RowVisitor<'_>,
         mut options: ReadOptions,
     ) -> Result<(), Error> {
+        debug_assert_may_block();
         // A scan reads each block only once. Caching these blocks would evict those that other reads need.
         options.fill_cache(false);
         options.set_readahead_size(READAHEAD_BYTES);
@@ -364,6 +372,15 @@ fn open_error(error: rocksdb::Error) -> Error {
     }
 }
 
+/// Returns the options of a read that uses only the memtables and the block cache.
+fn cached_read_options() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(ReadTier::BlockCache);
+    // Otherwise the last iterator over obsolete SST files deletes them.
+    options.set_background_purge_on_iterator_cleanup(true);
+    options
+}
+
 /// Returns true if `keys` are so far apart that a multi-get is cheaper than an iterator.
 fn is_scattered(keys: &[RowKey]) -> bool {
     let mains = || keys.iter().map(|key| key.revision().main);
@@ -397,10 +414,12 @@ impl RowArena {
 
 impl View for RocksBackend {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        debug_assert_may_block();
         self.get_with(family, key, &self.read)
     }
 
     fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
+        debug_assert_may_block();
         match keys {
             [key] => Ok(vec![self.get(Family::Key, key.as_bytes())?]),
             _ => self.rows_with(keys, ReadOptions::default(), &|_| Ok(())),
@@ -448,7 +467,19 @@ impl View for Snapshot<'_> {
 
 impl Backend for RocksBackend {
     fn snapshot(&self) -> Box<dyn View + '_> {
+        debug_assert_may_block();
         Box::new(Snapshot { rocks: self, inner: self.db.snapshot() })
+    }
+
+    fn cached_rows(&self, keys: &[RowKey]) -> Option<Vec<Bytes>> {
+        if keys.len() > 1 && !is_scattered(keys) {
+            return self.rows_with(keys, cached_read_options(), &|_| Ok(())).ok()?.into_iter().collect();
+        }
+        if keys.len() > MAX_CACHED_LOOKUPS {
+            return None;
+        }
+        // A multi-get would read data blocks from disk: `RetrieveMultipleBlocks` ignores the read tier.
+        keys.iter().map(|key| self.get_with(Family::Key, key.as_bytes(), &self.cached_read).ok()?).collect()
     }
 
     fn wait_writable(&self) -> Result<(), Error> {
@@ -665,5 +696,25 @@ mod tests {
         fs::write(dir.path().join("rows/999999.sst"), vec![1; 1 << 20]).unwrap();
         let after = rocks.temporary_bytes();
         assert!(before < 1 << 19 && after >= 1 << 20, "{before} {after}");
+    }
+
+    #[test]
+    fn cached_rows_come_only_from_memtables_and_block_cache() {
+        let key = |main| RowKey::put(crate::kv::revision::Revision::new(main, 0));
+        let row = Bytes::from(vec![1; BLOCK_BYTES]);
+        // One row, adjacent rows and scattered rows.
+        for keys in [vec![key(5)], vec![key(5), key(7)], vec![key(5), key(95)]] {
+            let (_dir, rocks) = open();
+            let rows = (2..100).map(|main| (key(main), row.clone())).collect();
+            rocks.write(Batch { rows, ..Batch::default() }).unwrap();
+            let all = Some(vec![row.clone(); keys.len()]);
+            assert_eq!(rocks.cached_rows(&keys), all);
+            rocks.flush().unwrap();
+            rocks.rows(&keys[1..]).unwrap();
+            assert_eq!(rocks.cached_rows(&keys), None);
+            rocks.rows(&keys).unwrap();
+            assert_eq!(rocks.cached_rows(&keys), all);
+            assert_eq!(rocks.corruption.reason(), None);
+        }
     }
 }

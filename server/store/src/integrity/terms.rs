@@ -1,6 +1,8 @@
 //! The terms of the applied log entries. If two members have entries of different terms at the same index, their
 //! histories differ: one of them lacks entries that the other knows to be committed.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_format::position::Position;
 
@@ -14,7 +16,7 @@ const MAX_RETAINED: usize = 4096;
 /// Maps applied Raft indexes to terms, by storing the first entry of each term, oldest first. The history may start in
 /// the middle of a term, so the first item is only the earliest known entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TermHistory(Vec<Position>);
+pub struct TermHistory(Arc<Vec<Position>>);
 
 impl TermHistory {
     /// Loads the term history from the store. If it doesn't end with the term of the last applied entry, starts a new
@@ -22,7 +24,7 @@ impl TermHistory {
     pub(crate) fn restore(view: &(impl View + ?Sized), applied: Position) -> Result<Self, Error> {
         let stored = view.get(Family::Meta, meta::TERMS.as_bytes())?.map(|row| Self::decode(&row)).transpose()?;
         let is_current = |terms: &Self| terms.0.last().is_some_and(|last| last.term == applied.term);
-        let initial = || Self(if applied.index == 0 { Vec::new() } else { vec![applied] });
+        let initial = || Self(Arc::new(if applied.index == 0 { Vec::new() } else { vec![applied] }));
         Ok(stored.filter(is_current).unwrap_or_else(initial))
     }
 
@@ -32,10 +34,11 @@ impl TermHistory {
         if self.0.last().is_some_and(|last| last.term == entry.term) {
             return false;
         }
-        if self.0.len() == MAX_RETAINED {
-            self.0.remove(0);
+        let firsts = Arc::make_mut(&mut self.0);
+        if firsts.len() == MAX_RETAINED {
+            firsts.remove(0);
         }
-        self.0.push(entry);
+        firsts.push(entry);
         true
     }
 
@@ -53,7 +56,7 @@ impl TermHistory {
         let (words, []) = row.as_chunks() else { return Err(meta::corrupt(meta::TERMS)) };
         let (pairs, []) = words.as_chunks() else { return Err(meta::corrupt(meta::TERMS)) };
         let first = |&[term, index]: &[[u8; 8]; 2]| Position::new(u64::from_be_bytes(term), u64::from_be_bytes(index));
-        Ok(Self(pairs.iter().map(first).collect()))
+        Ok(Self(Arc::new(pairs.iter().map(first).collect())))
     }
 }
 

@@ -4,7 +4,6 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
 use quorate_proto::served::etcdserverpb as pb;
 
 use super::{
@@ -23,25 +22,8 @@ const KEYS_PER_LOCK: usize = 2048;
 /// whole duration.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Serves a range request.
+/// Serves a range request. Even a single row is read without the state lock, or the writer would wait for the disk.
 pub(crate) fn range(shared: &Shared, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
-    serve_range(shared, shared.read(), request)
-}
-
-/// Like [`range`], but returns `None` if a large write keeps the state locked.
-pub(crate) fn try_range(shared: &Shared, request: &pb::RangeRequest) -> Option<Result<pb::RangeResponse, Error>> {
-    Some(serve_range(shared, shared.try_read()?, request))
-}
-
-fn serve_range(
-    shared: &Shared,
-    state: RwLockReadGuard<'_, State>,
-    request: &pb::RangeRequest,
-) -> Result<pb::RangeResponse, Error> {
-    if request.range_end.is_empty() || request.count_only {
-        return range_response(&LockedRead(&state), request);
-    }
-    drop(state);
     read(shared, |source| range_response(source, request))
 }
 
@@ -163,33 +145,6 @@ impl ReadSource for PinnedRead<'_> {
 
     fn reserve(&self, bytes: usize) -> Result<(), Error> {
         self.memory.reserve(bytes)
-    }
-}
-
-/// The locked state, for short reads.
-struct LockedRead<'a>(&'a State);
-
-impl ReadSource for LockedRead<'_> {
-    fn revision(&self) -> i64 {
-        self.0.revision
-    }
-
-    fn compacted(&self) -> i64 {
-        self.0.compacted
-    }
-
-    fn with_index<T>(&self, lookup: impl FnOnce(&Index, Option<i64>) -> T) -> Result<T, Error> {
-        Ok(lookup(&self.0.index, None))
-    }
-
-    fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
-        let at = selection.revision().filter(|at| *at != self.0.revision);
-        selection.walk(&self.0.index, at, usize::MAX);
-        Ok(selection.count(&self.0.index, at))
-    }
-
-    fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
-        rows(&*self.0.backend, revisions, &|_| Ok(()))
     }
 }
 

@@ -29,6 +29,7 @@ pub(crate) struct Selection<'r> {
     max_results: usize,
     found: Vec<SelectedVersion>,
     key_bytes: usize,
+    read_bytes: usize,
     /// Number of existing keys that were visited, including those that the filters exclude.
     walked: usize,
     /// Whether the search ended before the end of the range.
@@ -54,6 +55,7 @@ impl<'r> Selection<'r> {
             max_results,
             found: Vec::new(),
             key_bytes: 0,
+            read_bytes: 0,
             walked: 0,
             is_truncated: false,
         }
@@ -74,6 +76,7 @@ impl<'r> Selection<'r> {
                 self.walked = 1;
                 if self.selects(&version) {
                     let key = if self.request.keys_only { self.request.key.clone() } else { Bytes::new() };
+                    self.read_bytes = self.request.key.len() + self.value_bytes(&version);
                     self.found.push(SelectedVersion { version, key });
                 }
             }
@@ -88,6 +91,7 @@ impl<'r> Selection<'r> {
         index.visit(&remaining, at, self.order, |key, version| {
             self.walked += 1;
             if self.selects(&version) {
+                self.read_bytes += key.len() + self.value_bytes(&version);
                 let key = if self.request.keys_only { Bytes::copy_from_slice(key) } else { Bytes::new() };
                 self.key_bytes += key.len();
                 self.found.push(SelectedVersion { version, key });
@@ -113,6 +117,11 @@ impl<'r> Selection<'r> {
                 false
             }
         }
+    }
+
+    /// Returns the size of a value, or 0 if the request doesn't need it.
+    fn value_bytes(&self, version: &Version) -> usize {
+        if self.request.keys_only && self.request.sort_target() != SortTarget::Value { 0 } else { version.value_bytes }
     }
 
     fn selects(&self, version: &Version) -> bool {
@@ -143,6 +152,11 @@ impl<'r> Selection<'r> {
     /// Returns the memory of the versions that are selected so far.
     pub(crate) fn bytes(&self) -> usize {
         size_of_val(&*self.found) + self.key_bytes
+    }
+
+    /// Returns the size of the keys and values that must be read for the selected versions.
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.read_bytes
     }
 
     /// Returns the selected versions in the order of the search.

@@ -482,9 +482,13 @@ impl Writer {
             let mut state = self.shared.state.lock();
             debug_assert!(index <= state.purged.index, "only purged entries are removed");
             mark!("wal: purged segment is removed");
-            state.catalog.remove_oldest();
+            let segment = state.catalog.remove_oldest();
             state.is_complete = false;
-            tracing::info!(path = %path.display(), left = state.catalog.segment_count(), "removed a purged WAL segment");
+            let left = state.catalog.segment_count();
+            // Closing a deleted file frees its blocks, which waits for the disk. Runtime threads need the lock.
+            drop(state);
+            drop(segment);
+            tracing::info!(path = %path.display(), left, "removed a purged WAL segment");
         }
     }
 }
@@ -604,6 +608,8 @@ mod tests {
         wal.append(entries[9..].to_vec(), drop).await.unwrap();
         writer.evict_old();
         assert!(wal.is_cached(6) && !wal.is_cached(5));
+        assert_eq!(wal.read_cached(5..8, usize::MAX), None);
+        assert_eq!(wal.read_cached(6..8, usize::MAX), Some(wal.read(6..8, usize::MAX).unwrap()));
         writer.evict_old();
         assert!(wal.is_cached(10) && !wal.is_cached(9));
         assert_eq!(wal.read(1..u64::MAX, usize::MAX).unwrap(), entries);

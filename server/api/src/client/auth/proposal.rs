@@ -16,7 +16,7 @@ pub async fn authorize(member: &Member, request: Request) -> Result<Request, con
     let is_rechecked =
         request.put.is_some() || request.delete_range.is_some() || request.txn.as_ref().is_some_and(is_flat);
     let is_current = is_rechecked && caller.revision <= store.auth().revision() && store.alarms().is_empty();
-    if is_current && store.is_uncontended() && store.check_request(&caller, &request).is_ok() {
+    if is_current && store.try_check_request(&caller, &request) == Some(Ok(())) {
         return Ok(request);
     }
     member.raft().read_barrier().await?;

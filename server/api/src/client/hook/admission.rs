@@ -68,6 +68,11 @@ async fn is_expensive(member: &Member, request: &Description) -> Result<bool, St
     if request.scans.is_empty() {
         return Ok(false);
     }
+    if let [(range, limit)] = &request.scans[..]
+        && let Some(count) = member.store().try_count(&range.key, &range.range_end)
+    {
+        return Ok(count.min(*limit) > EXPENSIVE_KEYS);
+    }
     let scans = request.scans.clone();
     let count = move |store: &Store| {
         let counts = scans.iter().map(|(range, limit)| store.count(&range.key, &range.range_end).min(*limit));

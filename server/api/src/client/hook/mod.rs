@@ -94,8 +94,7 @@ impl PendingCall {
         self.permit = admission::admit(&self.member, &self.credentials, &self.request).await?;
         if self.request.revokes_lease {
             let id = self.request.call.lease;
-            self.revoked =
-                self.member.read_store(move |store| store.with_lease_keys(id, revoked::RevokedKeys::new)).await?;
+            self.revoked = self.member.read_lease_keys(id, revoked::RevokedKeys::new).await?;
         }
         Ok(())
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_machine::threads;
 use quorate_proto::insight::{LeaseHoldersRequest, LeaseHoldersResponse};
 use quorate_store::Store;
 use quorate_store::auth::{AuthError, Caller};
@@ -23,9 +22,9 @@ pub(super) async fn cluster(
     if request.ids.len() > MAX_LEASES {
         return Err(Status::invalid_argument(format!("etcdserver: too many leases; request at most {MAX_LEASES}")));
     }
-    let (caller, store) = (member.identify(credentials).await?, member.store().clone());
-    let ids = threads::spawn_blocking(move || visible_leases(&store, &caller, request.ids)).await;
-    let ids = ids.map_err(|error| Status::internal(error.to_string()))?.map_err(status::auth)?;
+    let caller = member.identify(credentials).await?;
+    let ids =
+        member.read_store(move |store| visible_leases(store, &caller, request.ids)).await?.map_err(status::auth)?;
     if ids.is_empty() {
         return Ok(LeaseHoldersResponse::default());
     }

@@ -3,16 +3,16 @@
 pub mod check;
 pub(crate) mod guard;
 pub(crate) mod large;
-pub(crate) mod long_reads;
 pub(crate) mod quota;
 pub(crate) mod range_stream;
+pub(crate) mod read_limiter;
 pub(crate) mod read_timer;
 
 use std::pin::pin;
 use std::time::Duration;
 
 use opentelemetry::KeyValue;
-use quorate_machine::{background, threads};
+use quorate_machine::background;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::request_op::Request as Op;
 use quorate_store::apply;
@@ -94,7 +94,7 @@ impl Service {
         if check::is_short(request)
             && let Some(response) = self.member.store().try_range(request)
         {
-            return response.map_err(status::store);
+            return Ok(response);
         }
         let (store, is_long, request) = (self.member.store().clone(), self.is_long(request), request.clone());
         self.spawn_read(is_long, move || store.range(&request)).await?.map_err(status::store)
@@ -106,10 +106,8 @@ impl Service {
         is_long: bool,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        if is_long {
-            return self.member.long_reads().run(read).await;
-        }
-        threads::spawn_blocking(read).await.map_err(|error| Status::internal(error.to_string()))
+        let limiter = if is_long { self.member.long_reads() } else { self.member.short_reads() };
+        limiter.run(read).await
     }
 
     /// Returns true if the range may scan many keys.

@@ -1,4 +1,6 @@
-//! Concurrency limit for CPU-heavy reads.
+//! Concurrency limits for reads on blocking threads.
+//!
+//! Together they stay far below tokio's 512 blocking threads, so Raft still gets one while the reads wait for a disk.
 
 use std::sync::Arc;
 use std::thread;
@@ -10,18 +12,31 @@ use tonic::Status;
 /// Concurrent long reads per CPU. Hundreds of them would starve the threads that handle Raft heartbeats, and trigger an
 /// election.
 const PERMITS_PER_CPU: usize = 8;
+const MAX_LONG_READS: usize = 128;
+/// Enough to keep a disk's queue full.
+const MAX_SHORT_READS: usize = 64;
+const MAX_STATE_READS: usize = 16;
 
-/// Permits for long reads, granted in order of arrival.
-pub struct LongReadLimiter(Arc<Semaphore>);
+/// Permits for reads, granted in order of arrival.
+pub struct ReadLimiter(Arc<Semaphore>);
 
-impl Default for LongReadLimiter {
-    fn default() -> Self {
+impl ReadLimiter {
+    /// For reads of many keys.
+    pub fn long() -> Self {
         let cpus = thread::available_parallelism().map_or(1, usize::from);
-        Self(Arc::new(Semaphore::new(PERMITS_PER_CPU * cpus)))
+        Self(Arc::new(Semaphore::new(MAX_LONG_READS.min(PERMITS_PER_CPU * cpus))))
     }
-}
 
-impl LongReadLimiter {
+    /// For reads of a few keys.
+    pub fn short() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_SHORT_READS)))
+    }
+
+    /// For reads that wait only for the store's lock. Lease renewals and writes must not queue behind disk reads.
+    pub fn state() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_STATE_READS)))
+    }
+
     /// Waits for a permit, and runs the read on another thread. The read keeps the permit until it ends, even if the
     /// caller disconnects.
     pub async fn run<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
@@ -47,7 +62,7 @@ mod tests {
     #[tokio::test]
     async fn read_concurrency_stays_limited_when_clients_cancel() {
         const PERMITS: usize = 3;
-        let reads = LongReadLimiter(Arc::new(Semaphore::new(PERMITS)));
+        let reads = ReadLimiter(Arc::new(Semaphore::new(PERMITS)));
         let (running, peak) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
         let read = || {
             let (running, peak) = (running.clone(), peak.clone());

@@ -1,0 +1,55 @@
+//! Short reads on a thread of the async runtime. They give up instead of waiting for the disk or the writer.
+
+use bytes::Bytes;
+use quorate_proto::served::etcdserverpb as pb;
+
+use super::{ReadSource, Selection, index::Index, range_response, revision::Revision, row::RowKey};
+use crate::error::{Error, RequestError};
+use crate::shared::Shared;
+use crate::state::State;
+
+/// Limits of a read, which keep it below about a millisecond.
+pub(crate) const MAX_INLINE_KEYS: usize = 1024;
+const MAX_INLINE_BYTES: usize = 1 << 20;
+
+const TOO_SLOW: RequestError = RequestError::NotSupported("a slow read on a runtime thread");
+
+/// Returns `None` for an error too. The blocking read that follows reports it.
+pub(crate) fn try_range(shared: &Shared, request: &pb::RangeRequest) -> Option<pb::RangeResponse> {
+    let state = shared.try_read()?;
+    // Counting keys at an old revision takes time in proportion to the changes since then.
+    if !request.range_end.is_empty() && (1..state.revision).contains(&request.revision) {
+        return None;
+    }
+    range_response(&InlineRead(&state), request).ok()
+}
+
+/// Keeps the state locked, because a RocksDB snapshot would need the DB mutex.
+struct InlineRead<'a>(&'a State);
+
+impl ReadSource for InlineRead<'_> {
+    fn revision(&self) -> i64 {
+        self.0.revision
+    }
+
+    fn compacted(&self) -> i64 {
+        self.0.compacted
+    }
+
+    fn with_index<T>(&self, lookup: impl FnOnce(&Index, Option<i64>) -> T) -> Result<T, Error> {
+        Ok(lookup(&self.0.index, None))
+    }
+
+    fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
+        let at = selection.revision().filter(|at| *at != self.0.revision);
+        if !selection.walk(&self.0.index, at, MAX_INLINE_KEYS) || selection.read_bytes() > MAX_INLINE_BYTES {
+            return Err(TOO_SLOW.into());
+        }
+        Ok(selection.count(&self.0.index, at))
+    }
+
+    fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
+        let keys: Vec<RowKey> = revisions.iter().map(|revision| RowKey::put(*revision)).collect();
+        Ok(self.0.backend.cached_rows(&keys).ok_or(TOO_SLOW)?)
+    }
+}
