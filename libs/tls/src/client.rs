@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures::future::{BoxFuture, FutureExt};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -49,7 +50,7 @@ pub fn key_pair<E>(cert: Option<&Path>, key: Option<&Path>, incomplete: E) -> Re
 /// TLS connector that hot-reloads its certificate files.
 pub struct Connector {
     server_name: Option<String>,
-    current: Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
+    current: Box<dyn Fn() -> BoxFuture<'static, Arc<ClientConfig>> + Send + Sync>,
 }
 
 impl Connector {
@@ -58,23 +59,26 @@ impl Connector {
         let files = [cert, key, settings.ca_file.clone()].into_iter().flatten().collect();
         let server_name = settings.server_name.clone();
         let config = Reloading::new(files, move || load_config(&settings))?;
-        Ok(Self { server_name, current: Box::new(move || config.current()) })
+        let current = move || {
+            let config = config.clone();
+            async move { config.current().await }.boxed()
+        };
+        Ok(Self { server_name, current: Box::new(current) })
     }
 
     /// Creates a connector from a fixed configuration, without reloading.
     pub fn fixed(config: Arc<ClientConfig>) -> Self {
-        Self { server_name: None, current: Box::new(move || config.clone()) }
+        Self { server_name: None, current: Box::new(move || std::future::ready(config.clone()).boxed()) }
     }
 
     /// Returns a connector that offers no application protocol, so that servers expect HTTP/1.1.
     pub(crate) fn without_alpn(self: Arc<Self>) -> Self {
         let server_name = self.server_name.clone();
-        let current = move || {
-            let mut config = (self.current)();
+        let clear = |mut config: Arc<ClientConfig>| {
             Arc::make_mut(&mut config).alpn_protocols.clear();
             config
         };
-        Self { server_name, current: Box::new(current) }
+        Self { server_name, current: Box::new(move || (self.current)().map(clear).boxed()) }
     }
 
     /// Performs the handshake. `host` is a name, or an IP address without brackets.
@@ -84,7 +88,8 @@ impl Connector {
             let why = format!("{host:?} can't be the name of a TLS server: use a host name or an IP address");
             io::Error::new(io::ErrorKind::InvalidInput, why)
         })?;
-        handshake::explain_handshake(Role::Client, TlsConnector::from((self.current)()).connect(name, stream)).await
+        let connector = TlsConnector::from((self.current)().await);
+        handshake::explain_handshake(Role::Client, connector.connect(name, stream)).await
     }
 }
 

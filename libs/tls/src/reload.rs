@@ -13,6 +13,8 @@ use super::Error;
 
 /// Delay before a failed load is retried, if the files haven't changed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long handshakes wait for a slow disk before they use the last value.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Inode, size and modification time of a file. They show whether it was replaced or rewritten.
 type FileStamp = Option<(u64, u64, i64, i64)>;
@@ -20,31 +22,49 @@ type FileStamp = Option<(u64, u64, i64, i64)>;
 pub struct Reloading<T> {
     files: Vec<PathBuf>,
     load: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
-    last: Mutex<LastLoad<T>>,
+    value: Mutex<Arc<T>>,
+    /// Locked during a check, so that a hung disk holds only one thread.
+    last: Arc<tokio::sync::Mutex<LastLoad>>,
+    /// The start of the running check.
+    checking_since: Mutex<Option<Instant>>,
 }
 
-struct LastLoad<T> {
-    value: Arc<T>,
+struct LastLoad {
     /// Inode, size and modification time of each file at the last load attempt.
     last_stamps: Vec<FileStamp>,
-    /// Time of the last load, if it failed. `value` is then stale.
+    /// Time of the last load, if it failed. The value is then stale.
     failed_at: Option<Instant>,
 }
 
-impl<T> Reloading<T> {
+impl<T: Send + Sync + 'static> Reloading<T> {
     pub fn new(
         files: Vec<PathBuf>,
         load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
-    ) -> Result<Self, Error> {
+    ) -> Result<Arc<Self>, Error> {
         let last_stamps = stamps(&files);
-        let last = LastLoad { value: Arc::new(load()?), last_stamps, failed_at: None };
-        Ok(Self { files, load: Box::new(load), last: Mutex::new(last) })
+        let last = Arc::new(tokio::sync::Mutex::new(LastLoad { last_stamps, failed_at: None }));
+        let value = Mutex::new(Arc::new(load()?));
+        Ok(Arc::new(Self { files, load: Box::new(load), value, last, checking_since: Mutex::default() }))
     }
 
-    /// Reloads the value if the files changed. If loading fails, returns the last good value.
-    pub fn current(&self) -> Arc<T> {
+    /// Reloads the value if the files changed. If loading fails or hangs, returns the last good value.
+    pub async fn current(self: &Arc<Self>) -> Arc<T> {
+        let elapsed = self.checking_since.lock().map_or(Duration::ZERO, |since| since.elapsed());
+        let check = async {
+            let (mut last, this) = (self.last.clone().lock_owned().await, self.clone());
+            *self.checking_since.lock() = Some(Instant::now());
+            tokio::task::spawn_blocking(move || {
+                this.check(&mut last);
+                *this.checking_since.lock() = None;
+            })
+            .await
+        };
+        let _ = tokio::time::timeout(CHECK_TIMEOUT.saturating_sub(elapsed), check).await;
+        self.value.lock().clone()
+    }
+
+    fn check(&self, last: &mut LastLoad) {
         let now = stamps(&self.files);
-        let mut last = self.last.lock();
         let have_changed = last.last_stamps != now;
         // Retry a failed load even if the files look unchanged. Fixing a file's permissions doesn't change its inode,
         // size or modification time.
@@ -55,7 +75,7 @@ impl<T> Reloading<T> {
             match loaded {
                 Ok(loaded) => {
                     tracing::info!(files = ?self.files, "loaded changed certificate files");
-                    last.value = Arc::new(loaded);
+                    *self.value.lock() = Arc::new(loaded);
                 }
                 Err(error) if have_changed => tracing::warn!(
                     error = &error as &dyn std::error::Error,
@@ -64,7 +84,6 @@ impl<T> Reloading<T> {
                 Err(_) => {}
             }
         }
-        last.value.clone()
     }
 }
 
@@ -84,7 +103,7 @@ mod tests {
 
     use super::*;
 
-    fn load_number(path: &std::path::Path) -> Result<Reloading<u32>, Error> {
+    fn load_number(path: &std::path::Path) -> Result<Arc<Reloading<u32>>, Error> {
         let own = path.to_owned();
         Reloading::new(vec![path.to_owned()], move || {
             let failed = |source| Error::Read { path: own.clone(), source };
@@ -93,31 +112,31 @@ mod tests {
         })
     }
 
-    #[test]
-    fn reloads_changed_file_and_keeps_last_value_if_invalid() {
+    #[tokio::test(start_paused = true)]
+    async fn reloads_changed_file_and_keeps_last_value_if_invalid() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         assert!(load_number(&path).is_err());
         fs::write(&path, "1").unwrap();
         let loaded = load_number(&path).unwrap();
-        assert_eq!(*loaded.current(), 1);
+        assert_eq!(*loaded.current().await, 1);
         for (text, expected) in [("22", 22), ("half", 22), ("", 22), ("333", 333)] {
             fs::write(&path, text).unwrap();
-            assert_eq!((*loaded.current(), *loaded.current()), (expected, expected), "{text:?}");
+            assert_eq!((*loaded.current().await, *loaded.current().await), (expected, expected), "{text:?}");
         }
         // Replace the file by another one with the same size.
         let new = dir.path().join("new");
         fs::write(&new, "444").unwrap();
         fs::rename(&new, &path).unwrap();
-        assert_eq!(*loaded.current(), 444);
+        assert_eq!(*loaded.current().await, 444);
         fs::remove_file(&path).unwrap();
-        assert_eq!(*loaded.current(), 444);
+        assert_eq!(*loaded.current().await, 444);
     }
 
     /// A load can fail transiently: a new file may have the wrong owner at first, or the process may be out of file
     /// descriptors.
-    #[test]
-    fn failed_load_is_retried_without_file_change() {
+    #[tokio::test(start_paused = true)]
+    async fn failed_load_is_retried_without_file_change() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, "1").unwrap();
@@ -132,9 +151,22 @@ mod tests {
         let loaded = loaded.unwrap();
         is_readable.store(false, Ordering::Relaxed);
         fs::write(&path, "22").unwrap();
-        assert_eq!((loaded.current().as_str(), loaded.current().as_str()), ("1", "1"));
+        assert_eq!((loaded.current().await.as_str(), loaded.current().await.as_str()), ("1", "1"));
         is_readable.store(true, Ordering::Relaxed);
-        loaded.last.lock().failed_at = Instant::now().checked_sub(RETRY_INTERVAL);
-        assert_eq!(loaded.current().as_str(), "22");
+        loaded.last.lock().await.failed_at = Instant::now().checked_sub(RETRY_INTERVAL);
+        assert_eq!(loaded.current().await.as_str(), "22");
+    }
+
+    #[tokio::test]
+    async fn hung_load_leaves_last_value_in_use() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (values, receiver) = std::sync::mpsc::sync_channel(1);
+        let receiver = Mutex::new(receiver);
+        values.send(1).unwrap();
+        let loaded = Reloading::new(vec![file.path().to_owned()], move || Ok(receiver.lock().recv().unwrap())).unwrap();
+        fs::write(&file, "changed").unwrap();
+        assert_eq!((*loaded.current().await, *loaded.current().await), (1, 1));
+        values.send(2).unwrap();
+        while *loaded.current().await != 2 {}
     }
 }

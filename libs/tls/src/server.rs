@@ -42,7 +42,7 @@ pub struct Settings {
 
 /// TLS acceptor that hot-reloads its certificate files.
 pub struct Acceptor {
-    config: Reloading<ServerConfig>,
+    config: Arc<Reloading<ServerConfig>>,
     /// Limits concurrent signing. Thousands of clients may reconnect at once after a network failure, and their
     /// handshakes would otherwise starve Raft heartbeats.
     signing: Semaphore,
@@ -65,7 +65,7 @@ impl Acceptor {
             let accepting = {
                 // The semaphore is never closed.
                 let _permit = self.signing.acquire().await.ok();
-                let accepting = start.into_stream(self.config.current());
+                let accepting = start.into_stream(self.config.current().await);
                 // Yield while holding the signing permit, so that other tasks, such as Raft heartbeats, can run between
                 // batches of handshakes. Otherwise a single-threaded runtime would release each permit at once and
                 // never reach the limit.
