@@ -94,12 +94,14 @@ fn report_config_error(notices: &[Notice], error: &ConfigError) -> ExitCode {
         _ => tracing::warn!(target: LOG_TARGET, error = error as &dyn std::error::Error, "failed to verify flags"),
     }
     report_exit(&format!("failed to verify flags: {}", error_chain(error)));
+    telemetry::flush();
     ExitCode::FAILURE
 }
 
 /// Exits without running `atexit` handlers. They would destroy RocksDB's globals while tasks still use the store, which
 /// aborts the process. All durable data is already on disk.
 fn exit_now(status: i32) -> ! {
+    telemetry::flush();
     // SAFETY: no code runs after this call, and the kernel frees everything that the process holds.
     unsafe { libc::_exit(status) }
 }
@@ -193,6 +195,7 @@ fn serve(config: Config, pod: Option<statefulset::Arguments>, notices: &[Notice]
 fn re_exec() -> i32 {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "etcd".into());
+    telemetry::flush();
     // `/proc/self/exe` works even if the binary was replaced or deleted.
     let error = std::process::Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
     tracing::error!(target: LOG_TARGET, %error, fatal = true, "failed to restart the member; start it again");
@@ -291,6 +294,7 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
+    quorate_machine::threads::mark_runtime_threads(&mut builder);
     builder.worker_threads(threads).enable_all().build()
 }
 
@@ -322,6 +326,7 @@ fn exit_by_signal(signal: SignalKind) -> i32 {
     }
     let signal =
         if signal == SignalKind::interrupt() { rustix::process::Signal::INT } else { rustix::process::Signal::TERM };
+    telemetry::flush();
     restore_default(signal);
     if let Err(error) = rustix::process::kill_process(rustix::process::getpid(), signal) {
         tracing::warn!(target: LOG_TARGET, %error, "failed to re-raise the received signal");

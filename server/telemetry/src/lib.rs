@@ -27,6 +27,7 @@ mod journal;
 mod line;
 pub mod metrics;
 pub mod profile;
+mod queue;
 pub mod rotation;
 mod sampler;
 mod sink;
@@ -34,9 +35,12 @@ pub mod throttle;
 pub mod traces;
 pub mod traffic;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use line::Line;
+use queue::Queue;
 use quorate_config::{Log, LogFormat, LogLevel};
 use sampler::Sampler;
 use sink::Sink;
@@ -56,6 +60,12 @@ const OPENRAFT_TARGET: &str = "openraft";
 /// callers get these errors too.
 const OPENRAFT_API_TARGETS: [&str; 2] = ["openraft::raft", "openraft::raft::raft_inner"];
 
+/// How long a hung disk can delay the exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The queue of the global logger, if it writes to a file.
+static QUEUE: OnceLock<Queue<Line>> = OnceLock::new();
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot open {path} of --log-outputs")]
@@ -74,11 +84,25 @@ pub struct Handle {
 
 /// Installs the global logger. Fails if an output can't be opened, or if a logger is already installed.
 pub fn init(log: &Log) -> Result<Handle, Error> {
-    let layer = EtcdLayer::new(log)?;
+    let mut layer = EtcdLayer::new(log)?;
+    let sinks = layer.sinks.clone();
+    // If the thread can't start, the callers write their lines.
+    if sinks.iter().any(Sink::is_file)
+        && let Ok(queue) = Queue::start(move |line| sinks.iter().for_each(|sink| sink.write(&line)))
+    {
+        layer.queue = Some(QUEUE.get_or_init(|| queue));
+    }
     let handle = Handle { level: Arc::clone(&layer.level) };
     tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer))
         .map_err(|_| Error::AlreadyInitialized)?;
     Ok(handle)
+}
+
+/// Waits for the lines that a slow disk has delayed. Call it before the process exits.
+pub fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush(FLUSH_TIMEOUT);
+    }
 }
 
 /// Writes panics to the log. By default, Rust prints them to standard error, in a format that log collectors can't
@@ -106,14 +130,15 @@ struct EtcdLayer {
     level: Arc<AtomicU8>,
     format: LogFormat,
     sampler: Sampler,
-    sinks: Vec<Sink>,
+    sinks: Arc<[Sink]>,
+    queue: Option<&'static Queue<Line>>,
 }
 
 impl EtcdLayer {
     fn new(log: &Log) -> Result<Self, Error> {
         let sinks = log.outputs.iter().map(|output| Sink::open(output, log.rotation)).collect::<Result<_, _>>()?;
         let level = Arc::new(AtomicU8::new(encode(log.level)));
-        Ok(Self { level, format: log.format, sampler: Sampler::default(), sinks })
+        Ok(Self { level, format: log.format, sampler: Sampler::default(), sinks, queue: None })
     }
 
     fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
@@ -178,8 +203,9 @@ impl<S: Subscriber> Layer<S> for EtcdLayer {
             return;
         }
         let line = line::render(event, self.format, jiff::Timestamp::now());
-        for sink in &self.sinks {
-            sink.write(&line);
+        match self.queue {
+            Some(queue) => queue.push(line),
+            None => self.sinks.iter().for_each(|sink| sink.write(&line)),
         }
     }
 }

@@ -11,6 +11,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use parking_lot::Mutex;
 use quorate_config::{LogOutput, LogRotation};
+use rustix::fs::FileType;
 
 use super::Error;
 use super::journal::{self, Journal};
@@ -41,6 +42,16 @@ impl Sink {
                 Self::File(Mutex::new(opened.map_err(fail)?))
             }
         })
+    }
+
+    pub(crate) fn is_file(&self) -> bool {
+        let is_file = |fd| rustix::fs::fstat(fd).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
+        let (stderr, stdout) = (io::stderr(), io::stdout());
+        match self {
+            Self::Stderr | Self::Journal(_) => is_file(stderr.as_fd()),
+            Self::Stdout => is_file(stdout.as_fd()),
+            Self::File(_) => true,
+        }
     }
 
     pub(crate) fn write(&self, line: &Line) {
