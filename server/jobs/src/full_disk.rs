@@ -190,7 +190,7 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
             Err(error) => tracing::warn!(%error, "failed to run the thread that reclaims disk space"),
         }
         is_log_purged = false;
-        if freed.is_some() && store.has_background_errors() {
+        if freed.is_some() && has_background_errors(store).await {
             let reason =
                 "the disk was too full to defragment the store: the store has to be reopened to try again".to_owned();
             raft.declare_fatal(FatalReason { reason, remedy: Remedy::Restart });
@@ -202,14 +202,16 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
 
 /// Measures free space afresh, because the periodic check may be stale while another process fills the disk.
 async fn lacks_space_to_flush(store: &Store) -> bool {
-    // There is nothing to flush. Returning early also keeps simulation tests, whose store has no memtables, from
-    // spawning a thread.
-    if store.unflushed_bytes() == 0 {
-        return false;
-    }
     let store = store.clone();
     // The task only fails on a panic, which terminates the process.
-    threads::spawn_blocking(move || !store.has_space_to_flush()).await.unwrap_or_default()
+    threads::spawn_blocking(move || store.unflushed_bytes() > 0 && !store.has_space_to_flush())
+        .await
+        .unwrap_or_default()
+}
+
+async fn has_background_errors(store: &Store) -> bool {
+    let store = store.clone();
+    threads::spawn_blocking(move || store.has_background_errors()).await.unwrap_or_default()
 }
 
 #[cfg(test)]

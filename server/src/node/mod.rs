@@ -32,6 +32,7 @@ use quorate_config::{Config, Gate};
 use quorate_consensus as consensus;
 use quorate_format::error_chain;
 use quorate_jobs::{self as jobs, Lessor};
+use quorate_machine::threads::RuntimeChecks;
 use quorate_member::data_dir::DataDir;
 use quorate_member::full_disk::{DiskFullGate, DiskMonitor};
 use quorate_member::{notify, wakeups};
@@ -281,6 +282,7 @@ struct RunningMember {
     stop_peers: CancellationToken,
     /// The peer listeners and the jobs.
     internal_tasks: TaskTracker,
+    _checks: Option<RuntimeChecks>,
 }
 
 impl RunningMember {
@@ -317,6 +319,7 @@ impl RunningMember {
             tasks: TaskTracker::new(),
             stop_peers: CancellationToken::new(),
             internal_tasks: TaskTracker::new(),
+            _checks: RuntimeChecks::enable(),
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_api::client::{self, auth};
 use quorate_backoff::Backoff;
 use quorate_format::error_chain;
+use quorate_machine::threads;
 use quorate_member::data_dir::DataDir;
 use tonic::{Code, Status};
 
@@ -32,6 +33,7 @@ impl From<Status> for Error {
 
 /// Reads a password, without trailing newlines.
 pub fn read(path: &Path) -> Result<String, Error> {
+    threads::debug_assert_may_block();
     let content = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
     let password = content.trim_end_matches('\n');
     match password.len() {
@@ -40,11 +42,18 @@ pub fn read(path: &Path) -> Result<String, Error> {
     }
 }
 
+/// Like [`read`], on a blocking thread.
+pub async fn read_async(path: &Path) -> Result<String, Error> {
+    let owned = path.to_owned();
+    let password = threads::spawn_blocking(move || read(&owned)).await;
+    password.map_err(|error| Error::Read { path: path.to_owned(), source: error.into() })?
+}
+
 /// Applies the password that an administrator has left in the data directory, and deletes it. A failure is only logged,
 /// because the other users still need the member.
 pub async fn reset_if_requested(data_dir: &DataDir, member: &client::Member) {
     let path = data_dir.password_reset();
-    if !path.exists() {
+    if !tokio::fs::try_exists(&path).await.unwrap_or_default() {
         return;
     }
     if let Err(error) = reset(&path, member).await {
@@ -53,14 +62,15 @@ pub async fn reset_if_requested(data_dir: &DataDir, member: &client::Member) {
         return;
     }
     tracing::warn!(path = %path.display(), "reset root's password from the data directory");
-    if let Err(error) = data_dir.clear_password_reset() {
+    let data_dir = data_dir.clone();
+    if let Ok(Err(error)) = threads::spawn_blocking(move || data_dir.clear_password_reset()).await {
         let error = error_chain(&error);
         tracing::error!(error, "delete the file with root's password, or the next start applies it again");
     }
 }
 
 async fn reset(path: &Path, member: &client::Member) -> Result<(), Error> {
-    let (password, service, mut backoff) = (read(path)?, auth::Service::new(member.clone()), RETRY_BACKOFF);
+    let (password, service, mut backoff) = (read_async(path).await?, auth::Service::new(member.clone()), RETRY_BACKOFF);
     loop {
         match service.set_root_password(&password).await {
             Err(status) if status.code() == Code::Unavailable => backoff.wait().await,

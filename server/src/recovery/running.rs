@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_consensus::{self as consensus, Change, FatalReason, Remedy, Replacement};
 use quorate_format::error_chain;
 use quorate_machine::{background, threads};
-use quorate_member::data_dir::Loss;
+use quorate_member::data_dir::{DataDir, Loss};
 use quorate_member::full_disk::DiskFullGate;
 use quorate_store::Store;
 use quorate_wal::Wal;
@@ -262,7 +262,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 // Permanent corruption was recorded during the verification.
                 Some(Ok(())) if !corruption.may_be_transient() => {}
                 // After some errors, the store has to be opened again.
-                Some(Ok(())) if !self.store.is_writable() => {
+                Some(Ok(())) if !is_writable(&self.store).await => {
                     return Err(FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false }));
                 }
                 Some(Ok(())) => {
@@ -286,11 +286,16 @@ impl<'a, H: Host> Supervisor<'a, H> {
     }
 
     async fn request_replacement(&self) -> Result<(), String> {
-        let Recovery { data_dir, config, .. } = self.recovery;
+        let Recovery { data_dir, config, host, .. } = self.recovery;
         let (raft, former_id) = (&self.raft, self.raft.identity().member_id);
-        // Replacement is irreversible, so first check that the new member could write its data.
-        data_dir.check_writable(&config.wal_path()).map_err(|error| error_chain(&error))?;
-        let id = self.recovery.successor(former_id).map_err(|error| error_chain(&error))?;
+        let (data_dir, wal_dir, proposed_id) =
+            (DataDir::clone(data_dir), config.wal_path(), host.successor_of(former_id));
+        let chosen = threads::spawn_blocking(move || {
+            // Replacement is irreversible, so first check that the new member could write its data.
+            data_dir.check_writable(&wal_dir).map_err(|error| error_chain(&error))?;
+            data_dir.choose_successor(former_id, proposed_id).map_err(|error| error_chain(&error))
+        });
+        let id = chosen.await.map_err(|error| error.to_string())??;
         self.replacement_requested.set(true);
         let request = async {
             if raft.is_leader() {
@@ -323,6 +328,11 @@ async fn verify(store: &Store, copy: &Path) -> Option<Result<(), Fault>> {
         Err(error) if error.is_data_loss() => Some(Err(Fault::StoreCorrupt)),
         Err(error) => error.is_unreadable().then_some(Err(Fault::StoreUnreadable)),
     }
+}
+
+async fn is_writable(store: &Store) -> bool {
+    let store = store.clone();
+    threads::spawn_blocking(move || store.is_writable()).await.unwrap_or_default()
 }
 
 /// Logs repair instructions for a single-member cluster.

@@ -12,8 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use quorate_format::go_size::format_size;
 use quorate_machine::disk::Disk;
+use quorate_machine::threads;
 use quorate_proto::peer;
 use quorate_proto::peer::snapshot_chunk::Chunk;
 use quorate_store::{self as store, Store};
@@ -35,6 +37,9 @@ const RESUME_TTL: Duration = Duration::from_secs(3600);
 const SST_SUFFIX: &str = ".sst";
 /// Suffix of incomplete files.
 const PARTIAL_SUFFIX: &str = ".part";
+
+/// Locked while [`RESUME_DIR`] changes, because the cleanup of one transfer can overlap with the start of the next.
+static RESUME_LOCK: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -76,7 +81,7 @@ struct StagingDir {
     disk: Arc<dyn Disk>,
     parent: PathBuf,
     path: PathBuf,
-    is_complete: bool,
+    is_released: bool,
 }
 
 pub struct ReceivedSnapshot {
@@ -154,11 +159,14 @@ where
         while let Some(synced) = syncs.join_next().await {
             synced.map_err(io::Error::other)??;
         }
-        written?;
-        let (disk, path) = (self.staging.disk.clone(), self.staging.complete()?);
+        if let Err(error) = written {
+            self.staging.abandon().await.map_err(io::Error::other)?;
+            return Err(error);
+        }
+        let (disk, path) = (self.staging.disk.clone(), self.staging.release());
         let snapshot_dir = SnapshotDir::owned(disk.clone(), path.clone(), 0);
         let complete = path.clone();
-        blocking(move || disk.sync_dir(&complete)).await?;
+        blocking(move || disk.remove_file(&complete.join(SOURCE_FILE)).and_then(|()| disk.sync_dir(&complete))).await?;
         let bytes: u64 = self.head.files.iter().map(|file| file.size).sum();
         tracing::info!(
             incoming_snapshot_index = index,
@@ -232,6 +240,7 @@ impl StagingDir {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let staging_dir = dir.join(format!("{INCOMING_PREFIX}{number}"));
         let (resume_dir, source) = (dir.join(RESUME_DIR), source.to_string());
+        let _guard = RESUME_LOCK.lock();
         match disk.read(&resume_dir.join(SOURCE_FILE)) {
             Ok(known) if known == source.as_bytes() => disk.rename(&resume_dir, &staging_dir)?,
             _ => {
@@ -240,7 +249,7 @@ impl StagingDir {
                 disk.write(&staging_dir.join(SOURCE_FILE), source.as_bytes())?;
             }
         }
-        Ok(Self { disk, parent: dir.to_owned(), path: staging_dir, is_complete: false })
+        Ok(Self { disk, parent: dir.to_owned(), path: staging_dir, is_released: false })
     }
 
     /// Returns the indexes of the SST files in `files` that are already complete. Deletes all other snapshot files.
@@ -259,23 +268,31 @@ impl StagingDir {
         Ok(reused)
     }
 
-    fn complete(&mut self) -> io::Result<PathBuf> {
-        self.disk.remove_file(&self.path.join(SOURCE_FILE))?;
-        self.is_complete = true;
-        Ok(self.path.clone())
+    /// Leaves the directory to the caller.
+    fn release(&mut self) -> PathBuf {
+        self.is_released = true;
+        self.path.clone()
+    }
+
+    fn abandon(&mut self) -> threads::Task<()> {
+        let (disk, parent, path) = (self.disk.clone(), self.parent.clone(), self.release());
+        threads::spawn_blocking(move || {
+            if let Err(error) = keep_for_resume(&*disk, &parent, &path) {
+                tracing::warn!(
+                    path = %path.display(),
+                    %error,
+                    "failed to keep the complete files of an interrupted snapshot"
+                );
+            }
+        })
     }
 }
 
 impl Drop for StagingDir {
     fn drop(&mut self) {
-        if !self.is_complete
-            && let Err(error) = keep_for_resume(&*self.disk, &self.parent, &self.path)
-        {
-            tracing::warn!(
-                path = %self.path.display(),
-                %error,
-                "failed to keep the complete files of an interrupted snapshot"
-            );
+        // Without a runtime, the next start cleans up.
+        if !self.is_released && tokio::runtime::Handle::try_current().is_ok() {
+            drop(self.abandon());
         }
     }
 }
@@ -304,6 +321,7 @@ fn keep_for_resume(disk: &dyn Disk, dir: &Path, staging_dir: &Path) -> io::Resul
         return disk.remove_dir_all(staging_dir);
     }
     let resume_dir = dir.join(RESUME_DIR);
+    let _guard = RESUME_LOCK.lock();
     disk.remove_dir_all(&resume_dir)?;
     disk.rename(staging_dir, &resume_dir)
 }

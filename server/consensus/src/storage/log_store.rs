@@ -56,8 +56,8 @@ impl LogStore {
 
     /// Like [`read`](Self::read), but uses a blocking thread unless the entries are cached in memory.
     pub async fn read_async(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
-        if self.wal.is_cached(first) {
-            return self.read(first, end, limit_bytes);
+        if let Some(entries) = self.wal.read_cached(first..end, limit_bytes) {
+            return entries.into_iter().map(from_wal).collect();
         }
         let log = self.clone();
         threads::spawn_blocking(move || log.read(first, end, limit_bytes)).await.map_err(io::Error::other)?

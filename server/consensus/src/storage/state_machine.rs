@@ -185,7 +185,7 @@ impl StateMachine {
         self.log = Some(log.clone());
         let mut next = self.store.applied().index + 1;
         while next <= commit {
-            let entries = log.read(next, commit + 1, APPLY_BATCH_BYTES)?;
+            let entries = log.read_async(next, commit + 1, APPLY_BATCH_BYTES).await?;
             let Some(last) = entries.last() else {
                 return Err(io::Error::other(format!(
                     "the log lacks entry {next}: entries through {commit} are committed, but the store has only those \
@@ -303,12 +303,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         log("applying snapshot");
         self.publisher.observer.installing(true);
-        let old = self.store.hold_database();
-        let replaced = self.applier.run(move |applier| applier.install_snapshot(prepared)).await;
+        let store = self.store.clone();
+        let (old, replaced) =
+            self.applier.run(move |applier| (store.hold_database(), applier.install_snapshot(prepared))).await?;
         // Closing and deleting a large database takes seconds, for which no entry should wait.
         drop(threads::spawn_blocking(move || drop(old)));
         self.publisher.observer.installing(false);
-        replaced??;
+        replaced?;
         debug_assert_eq!(self.store.applied(), incoming, "a snapshot has the position of its header");
         *self.snapshot.lock() = Some(meta.clone());
         self.publisher.applied.send_replace(self.store.applied());

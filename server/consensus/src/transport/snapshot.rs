@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::{Transport, wire};
 use crate::membership::convert;
-use crate::storage::checkpoint::Snapshot;
+use crate::storage::checkpoint::{Snapshot, blocking};
 use crate::types::{TypeConfig, Vote};
 
 type C = TypeConfig;
@@ -44,7 +44,8 @@ pub async fn send(
         .snapshot
         .location()
         .ok_or_else(|| StreamingError::Network(NetworkError::from_string("the snapshot has no files")))?;
-    let files = list(&*disk, &dir).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
+    let files =
+        list(disk.clone(), dir.clone()).await.map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
     let head = peer::SnapshotHead {
         vote: Some(wire::vote_to_wire(&vote)),
         last_log_id: snapshot.meta.last_log_id.as_ref().map(wire::log_id_to_wire),
@@ -199,14 +200,12 @@ impl ChunkReader {
     }
 }
 
-fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<peer::SnapshotFile>> {
-    let mut names = disk.list(dir)?;
-    names.sort();
-    names
-        .into_iter()
-        .map(|name| {
-            let size = disk.open(&dir.join(&name))?.size()?;
-            Ok(peer::SnapshotFile { name, size })
-        })
-        .collect()
+async fn list(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<Vec<peer::SnapshotFile>> {
+    blocking(move || {
+        let mut names = disk.list(&dir)?;
+        names.sort();
+        let describe = |name: String| Ok(peer::SnapshotFile { size: disk.open(&dir.join(&name))?.size()?, name });
+        names.into_iter().map(describe).collect()
+    })
+    .await
 }

@@ -96,15 +96,11 @@ impl Storage {
     }
 
     pub async fn read(&self, first: u64, last: u64) -> Result<Vec<Entry>, Error> {
-        let wal = self.wal.clone();
-        let read = move || Ok(wal.read(first..last + 1, usize::MAX)?);
-        if first > last {
-            Ok(Vec::new())
-        } else if self.wal.is_cached(first) {
-            read()
-        } else {
-            blocking(read).await
+        if let Some(entries) = self.wal.read_cached(first..last + 1, usize::MAX) {
+            return Ok(entries);
         }
+        let wal = self.wal.clone();
+        blocking(move || Ok(wal.read(first..last + 1, usize::MAX)?)).await
     }
 
     /// Applies the next batch of the entries through `commit`. There must be at least one.

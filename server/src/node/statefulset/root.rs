@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_api::client::{self, auth};
 use quorate_format::error_chain;
+use quorate_machine::threads;
 use quorate_member::data_dir::DataDir;
 use quorate_member::fetch;
 use quorate_proto::served::etcdserverpb as pb;
@@ -118,7 +119,7 @@ impl<'a> PasswordSync<'a> {
             return Ok(());
         }
         let service = auth::Service::new(self.member.clone());
-        let (name, password) = (ROOT.to_owned(), root_password::read(&self.file.path)?);
+        let (name, password) = (ROOT.to_owned(), root_password::read_async(&self.file.path).await?);
         if self.member.store().auth().user(ROOT).is_some() {
             let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
             service.user_change_password(Request::new(request)).await?;
@@ -138,11 +139,11 @@ impl<'a> PasswordSync<'a> {
     }
 
     async fn sync(&mut self) -> Result<(), Error> {
-        let password = root_password::read(&self.file.path)?;
+        let password = root_password::read_async(&self.file.path).await?;
         let was_changed = match &self.synced {
             Some((last, hash)) if *last == password && *hash == self.root_hash() => return Ok(()),
             Some((last, _)) => Some(*last != password),
-            None => match self.data_dir.password_hash() {
+            None => match self.recorded_hash().await {
                 Some(hash) => Some(!self.member.authenticator().verify(&password, hash.as_bytes()).await?),
                 None => None,
             },
@@ -159,11 +160,11 @@ impl<'a> PasswordSync<'a> {
         let hash = self.root_hash();
         let is_in_effect = self.member.authenticator().verify(&password, &hash).await?;
         if is_in_effect {
-            self.record(&String::from_utf8_lossy(&hash));
+            self.record(String::from_utf8_lossy(&hash).into_owned()).await;
             *self.file.salt.lock() = salt_of(&hash);
         } else {
             if was_changed != Some(false) {
-                self.record(&self.member.authenticator().hash(password.clone()).await?);
+                self.record(self.member.authenticator().hash(password.clone()).await?).await;
             }
             tracing::warn!(
                 "root's password differs from --root-password-file. Unless the Secret has just changed, put root's \
@@ -179,16 +180,22 @@ impl<'a> PasswordSync<'a> {
     }
 
     /// Only logs a failed write, because a member must also run on a full disk.
-    fn record(&self, hash: &str) {
-        if !self.is_recorded(hash.as_bytes())
-            && let Err(error) = self.data_dir.record_password_hash(hash)
+    async fn record(&self, hash: String) {
+        let data_dir = self.data_dir.clone();
+        if !self.is_recorded(hash.as_bytes()).await
+            && let Ok(Err(error)) = threads::spawn_blocking(move || data_dir.record_password_hash(&hash)).await
         {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot record the hash of --root-password-file");
         }
     }
 
-    fn is_recorded(&self, hash: &[u8]) -> bool {
-        self.data_dir.password_hash().is_some_and(|recorded| recorded.as_bytes() == hash)
+    async fn recorded_hash(&self) -> Option<String> {
+        let data_dir = self.data_dir.clone();
+        threads::spawn_blocking(move || data_dir.password_hash()).await.ok()?
+    }
+
+    async fn is_recorded(&self, hash: &[u8]) -> bool {
+        self.recorded_hash().await.is_some_and(|recorded| recorded.as_bytes() == hash)
     }
 
     /// Returns the salt of root's password, if any pod knows that it comes from a version of the Secret.
@@ -205,7 +212,7 @@ impl<'a> PasswordSync<'a> {
             self.member.raft().read_barrier().await.map_err(|error| Status::unavailable(error.to_string()))?;
             let hash = self.root_hash();
             // The password is from this pod's previous file. After a restart of all pods, no other one knows that.
-            if self.is_recorded(&hash) {
+            if self.is_recorded(&hash).await {
                 return Ok(false);
             }
             let responses = self.ask_peers(OVERRIDDEN_PATH).await;

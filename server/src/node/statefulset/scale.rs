@@ -90,7 +90,8 @@ impl ScaleClient {
 
     async fn send(&self) -> Result<Response<Bytes>, Cause> {
         // The kubelet rotates the token.
-        let token = std::fs::read_to_string(&self.token_file)
+        let token = tokio::fs::read_to_string(&self.token_file)
+            .await
             .map_err(|error| format!("{}: {error}", self.token_file.display()))?;
         let request = Request::get(&self.url).header(header::AUTHORIZATION, format!("Bearer {}", token.trim()));
         let (head, body) = self.client.request(request.body(Empty::new())?).await?.into_parts();

@@ -238,8 +238,13 @@ impl Cursor {
         // A connection stops polling a stream whose client doesn't read. The task frees the permit nevertheless.
         let task = tokio::spawn(async move {
             // The semaphore is never closed. If it were, the read would merely exceed the concurrency limit.
-            let _permit = hub.history_readers().acquire().await.ok();
-            threads::spawn_blocking(move || read(&*history)).await.map_err(Error::Task)?
+            let permit = hub.history_readers().acquire_owned().await.ok();
+            let reading = threads::spawn_blocking(move || {
+                // The read outlasts a cancelled stream.
+                let _permit = permit;
+                read(&*history)
+            });
+            reading.await.map_err(Error::Task)?
         });
         AbortOnDropHandle::new(task).await.map_err(Error::Task)?
     }

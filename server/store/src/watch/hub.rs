@@ -126,7 +126,7 @@ struct Shared {
     /// Lock order: `index` before `ring`.
     ring: RwLock<Ring>,
     index: Mutex<StreamIndex>,
-    history_readers: Semaphore,
+    history_readers: Arc<Semaphore>,
     budget: Budget,
 }
 
@@ -146,7 +146,7 @@ impl Hub {
     pub fn new(options: Options, revision: i64) -> Self {
         let shared = Shared {
             ring: RwLock::new(Ring::new(options.ring_bytes, revision)),
-            history_readers: Semaphore::new(options.history_readers.max(1)),
+            history_readers: Arc::new(Semaphore::new(options.history_readers.max(1))),
             budget: Budget::new(options.budget_bytes),
             options,
             counters: Counters::default(),
@@ -301,8 +301,8 @@ impl Hub {
         &self.shared.budget
     }
 
-    pub(super) fn history_readers(&self) -> &Semaphore {
-        &self.shared.history_readers
+    pub(super) fn history_readers(&self) -> Arc<Semaphore> {
+        self.shared.history_readers.clone()
     }
 
     /// Registers a watch stream. Returns its ID in the hub (`slot`), its inbox and the newest published revision. In
