@@ -105,7 +105,7 @@ fn allowed_elections(trial: &Trial, etcd: &StageReport) -> u64 {
 
 fn allowance(resource: Resource, etcd: u64) -> u64 {
     match resource {
-        Resource::Exits => 2 * etcd,
+        Resource::Exits | Resource::LongComputations => 2 * etcd,
         Resource::Threads => 2 * etcd + 24,
         Resource::MemoryMib | Resource::DiskMib => 2 * etcd + 128,
         Resource::LogLines => 3 * etcd + 100,

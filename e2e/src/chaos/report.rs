@@ -38,6 +38,8 @@ pub enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     Exits,
+    /// On the threads that send heartbeats. Only development builds log them.
+    LongComputations,
     Threads,
     MemoryMib,
     DiskMib,
@@ -121,6 +123,7 @@ impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Resource::Exits => "exits",
+            Resource::LongComputations => "long computations",
             Resource::Threads => "threads",
             Resource::MemoryMib => "MiB of anonymous memory",
             Resource::DiskMib => "MiB of disk space",

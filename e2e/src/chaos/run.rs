@@ -90,6 +90,8 @@ impl Run<'_> {
         .await?;
         let lines = logs(self.cluster).zip(earlier_lines).map(|(log, earlier)| log.lines().count() - earlier);
         self.report.peaks.insert(Resource::LogLines, lines.max().unwrap_or(0) as u64);
+        let computations = logs(self.cluster).map(|log| log.matches("a long computation delayed").count());
+        self.report.peaks.insert(Resource::LongComputations, computations.max().unwrap_or(0) as u64);
         self.check().await;
         Ok(())
     }

@@ -37,6 +37,8 @@ struct State {
 struct Finding {
     trial: Trial,
     differences: Differences,
+    /// How many runs have shown them.
+    runs: usize,
 }
 
 impl<'a> Search<'a> {
@@ -75,17 +77,18 @@ impl<'a> Search<'a> {
         let mut state = self.state.lock();
         state.trials += 1;
         state.covered.extend(generator::pairs(&trial));
-        state.suspects.push(Finding { trial, differences });
+        state.suspects.push(Finding { trial, differences, runs: 1 });
     }
 
+    /// Repeats the trial once, or reduces it after the last repeat.
     fn examine(&self, symptom: Symptom, mut finding: Finding) {
         // A violated guarantee is never noise.
-        for _ in 0..if symptom == Symptom::Violation { 0 } else { REPEATS } {
+        if symptom != Symptom::Violation && finding.runs <= REPEATS {
             finding.keep_repeated(self.differences(&finding.trial).unwrap_or_default());
             if !finding.differences.contains_key(&symptom) {
-                self.log(&format!("{}: did not repeat", finding.trial));
-                return self.state.lock().suspects.push(finding);
+                self.log(&format!("{}: did not repeat in run {}", finding.trial, finding.runs));
             }
+            return self.state.lock().suspects.insert(0, finding);
         }
         finding.trial = reduce(finding.trial.clone(), symptom, |smaller| {
             let differences = self.has_time().then(|| self.differences(smaller)).flatten();
@@ -104,7 +107,7 @@ impl<'a> Search<'a> {
             Ok((_, differences)) => {
                 if let Some(violation) = differences.get(&Symptom::Violation) {
                     let differences = [(Symptom::Violation, violation.clone())].into();
-                    state.suspects.push(Finding { trial: trial.clone(), differences });
+                    state.suspects.push(Finding { trial: trial.clone(), differences, runs: 1 });
                 }
                 Some(differences)
             }
@@ -116,7 +119,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn describe(&self, Finding { trial, differences }: &Finding) -> String {
+    fn describe(&self, Finding { trial, differences, .. }: &Finding) -> String {
         let lines: String = differences.values().map(|figures| format!("  {figures}\n")).collect();
         let replay = format!("make chaos ARGS=\"--server '{}' --trial '{trial}'\"", self.sides.server.display());
         format!("FINDING: {trial}\n{lines}  logs: {}\n  replay: {replay}", self.sides.logs(trial).display())
@@ -140,7 +143,7 @@ impl State {
 
     /// Returns a suspect with its most severe symptom that no finding explains.
     fn take_suspect(&mut self) -> Option<(Symptom, Finding)> {
-        self.suspects.retain_mut(|Finding { trial, differences }| {
+        self.suspects.retain_mut(|Finding { trial, differences, .. }| {
             differences.retain(|symptom, _| !self.findings.iter().any(|finding| finding.explains(trial, symptom)));
             !differences.is_empty()
         });
@@ -158,7 +161,7 @@ impl Finding {
 
     fn keep_repeated(&mut self, mut again: Differences) {
         again.retain(|symptom, _| self.differences.contains_key(symptom));
-        self.differences = again;
+        (self.differences, self.runs) = (again, self.runs + 1);
     }
 }
 
@@ -190,7 +193,7 @@ mod tests {
     use super::*;
 
     fn finding(words: &str) -> Finding {
-        Finding { trial: words.parse().unwrap(), differences: [(Symptom::Violation, String::new())].into() }
+        Finding { trial: words.parse().unwrap(), differences: [(Symptom::Violation, String::new())].into(), runs: 1 }
     }
 
     #[test]
