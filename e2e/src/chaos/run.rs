@@ -187,6 +187,9 @@ impl Observed {
         let targets: Vec<String> = self.members.iter().map(|at| format!("m{at}")).chain(["all".to_owned()]).collect();
         let mut samples: Vec<Sample> =
             samples.iter().filter(|sample| targets.contains(&sample.probe.target)).cloned().collect();
+        // How long a new member stays a learner depends on when `member promote` is retried.
+        samples
+            .retain(|sample| !sample.error.as_ref().is_some_and(|error| error.contains("not supported for learner")));
         // Quorate refuses puts on nearly full disks, by design: it keeps the space for deletes and compactions.
         if trial.has(Condition::NearlyFullDisks) && self.stage != Stage::Recovery {
             samples.retain(|sample| sample.probe.name != "watch");
