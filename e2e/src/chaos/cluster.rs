@@ -111,10 +111,10 @@ impl Cluster {
     /// Starts the members, and returns when all serve.
     pub async fn bootstrap(&mut self) -> Result<(), Error> {
         let voters = self.trial.voters();
-        let mixtures = [(Mixed, 0..voters - 1), (EtcdLeader, 1..voters), (Unfinalized, 0..voters)];
-        let swapped = mixtures.into_iter().find(|(word, _)| self.trial.has(*word)).map_or(0..0, |(_, members)| members);
+        let etcd_voter = self.trial.etcd_voter();
+        let is_mixed = etcd_voter.is_some() || self.trial.has(Unfinalized);
         for at in 0..voters {
-            if !swapped.is_empty() {
+            if is_mixed {
                 self.members[at].binary = Flavour::Upstream.etcd()?;
             }
             self.start(at)?;
@@ -122,7 +122,7 @@ impl Cluster {
         for at in 0..voters {
             self.wait_until_healthy(at).await?;
         }
-        for at in swapped {
+        for at in (0..voters).filter(|&at| is_mixed && Some(at) != etcd_voter) {
             self.swap(at).await?;
             self.wait_until_healthy(at).await?;
         }

@@ -37,6 +37,8 @@ async fn set(cluster: &mut Cluster, at: usize, condition: Condition, is_on: bool
         }
         Condition::NearlyFullDisks if is_on => member.data_volume.fill_except(150 << 20)?,
         Condition::NearlyFullDisks => member.data_volume.free()?,
+        // That member would stall at random, and Quorate would be blamed.
+        Condition::ColdPageCache if cluster.trial.etcd_voter() == Some(at) => {}
         Condition::ColdPageCache => {
             member.cgroup.limit_reads(member.data_volume.device()?, is_on.then_some(300))?;
             if is_on {

@@ -168,6 +168,12 @@ impl Trial {
         sizes.into_iter().find(|(word, _)| self.has(*word)).map_or(3, |(_, size)| size)
     }
 
+    /// Returns the voter of a mixed cluster that runs etcd on both sides.
+    pub(super) fn etcd_voter(&self) -> Option<usize> {
+        let voters = [(Deployment::EtcdLeader, 0), (Deployment::Mixed, self.voters() - 1)];
+        voters.into_iter().find(|(word, _)| self.has(*word)).map(|(_, at)| at)
+    }
+
     /// Returns a word of the trial that can't be combined with `word`.
     pub(super) fn conflict(&self, word: Word) -> Option<Word> {
         let with_needs = |word: Word| [Some(word), word.needs()].into_iter().flatten();
