@@ -70,7 +70,7 @@ async fn log_long_computations() {
     }
 }
 
-/// Returns a lower bound of the CPU time that this thread used while a timer was due. A busy machine adds nothing to it.
+/// Returns a lower bound of the CPU time that this thread used while a timer was due. Other processes add nothing.
 async fn timer_delay() -> Duration {
     let (id, before) = (thread::current().id(), thread_cpu_time());
     tokio::time::sleep(TIMER_INTERVAL).await;
