@@ -37,6 +37,12 @@ async fn election_succeeds_while_fsyncs_exceed_election_timeout() {
     assert_served("slow-disks pause-leader").await;
 }
 
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn leader_with_hung_wal_is_replaced_once_commits_need_it() {
+    assert_served("hung-leader-disk partial-partition").await;
+}
+
 /// Runs the trial, and checks the guarantees.
 async fn checked(trial: &str) -> Report {
     let server = Flavour::under_test().etcd().unwrap();

@@ -1,7 +1,7 @@
-//! Detects a leader whose store has stalled. Pure logic without clock or I/O.
+//! Detects a leader whose store or WAL has stalled. Pure logic without clock or I/O.
 //!
-//! Such a leader still commits, but can't renew or expire leases, change members or send snapshots. Only the time
-//! in which a follower is ahead counts: if all disks are slow, or an entry is slow everywhere, no other leader helps.
+//! Without its store, a leader still commits, but can't renew or expire leases, change members or send snapshots. Only
+//! the time in which a follower is ahead counts: if all disks or an entry are slow, no other leader helps.
 
 /// Intervals between checks, each about an election timeout, that the store may spend on one batch.
 const MAX_STALLED_INTERVALS: u32 = 2;
@@ -34,6 +34,19 @@ impl StallDetector {
     }
 }
 
+#[derive(Debug, Default)]
+pub struct WalStallDetector {
+    stall: StallDetector,
+    matched: u64,
+}
+
+impl WalStallDetector {
+    /// Counts only checks before which the follower has completed another fsync, so equally slow disks cause no transfer.
+    pub fn check(&mut self, durable: u64, matched: u64) -> bool {
+        std::mem::replace(&mut self.matched, matched) != matched && self.stall.check(durable, matched > durable)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -55,5 +68,11 @@ mod tests {
         assert_eq!(first_stall([(7, false); 4]), None);
         assert_eq!(first_stall([(7, true), (7, true), (8, true), (8, true)]), None);
         assert_eq!(first_stall([(7, true), (7, true), (7, false), (7, true)]), None);
+    }
+
+    #[test]
+    fn wal_is_stalled_once_follower_has_completed_three_fsyncs() {
+        let mut detector = WalStallDetector::default();
+        assert_eq!([8, 8, 8, 8, 9, 9, 10].into_iter().position(|matched| detector.check(7, matched)), Some(6));
     }
 }

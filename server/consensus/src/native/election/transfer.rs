@@ -1,5 +1,5 @@
 //! Leadership transfer (etcd's MoveLeader): choosing a successor, on request, for its priority, or because the leader's
-//! store has stalled.
+//! store or WAL has stalled.
 //!
 //! If the target is down or unreachable, the others elect a leader after an election timeout. If they can't, this member
 //! campaigns again.
@@ -12,7 +12,7 @@ use quorate_member::wakeups;
 use tokio::sync::watch;
 
 use super::preference::{Follower, LeaderState, Preference, Priorities};
-use super::stall::StallDetector;
+use super::stall::{StallDetector, WalStallDetector};
 use crate::adapter::Adapter;
 use crate::engine::handle::Handle;
 use crate::error::Error;
@@ -107,6 +107,14 @@ impl Transfers {
         if detector.check(applied, successor.is_some()) { successor } else { None }
     }
 
+    /// Returns a voter that has fsynced more than this leader, if commits wait for the leader's stalled WAL. While the
+    /// followers alone are a quorum, a transfer would only cut off this member's clients.
+    fn successor_after_wal_stall(&self, detector: &mut WalStallDetector) -> Option<u64> {
+        let successor = self.successor()?;
+        let matched = types::position_or_start(self.raft.matched()?.get(&successor)?.as_ref()).index;
+        detector.check(self.local.wal.durable_index().max(self.raft.committed()), matched).then_some(successor)
+    }
+
     fn successor_among(&self, is_eligible: impl Fn(u64) -> bool) -> Option<u64> {
         let (matched, members, preference) = (self.raft.matched()?, self.raft.membership(), self.current_preference());
         let others = matched.into_iter().filter(|(id, _)| *id != self.local.identity.member_id && is_eligible(*id));
@@ -172,17 +180,19 @@ impl Transfers {
     }
 }
 
-/// Spawns the task that looks for a voter with a higher priority or a working store, once per election timeout.
+/// Spawns the task that looks for a voter with a higher priority or a working disk, once per election timeout.
 pub fn seek_better_leader(transfers: &Arc<Transfers>, handle: &Handle, election: Duration) {
     let (transfers, handle) = (Arc::downgrade(transfers), Arc::downgrade(&handle.0));
     tokio::spawn(async move {
-        let mut detector = StallDetector::default();
+        let (mut detector, mut wal_detector) = Default::default();
         loop {
             // Shares its wakeup with other timers, but always leaves the followers time to catch up.
             tokio::time::sleep(election / 2 + wakeups::next(election / 2)).await;
             let Some((transfers, handle)) = transfers.upgrade().zip(handle.upgrade().map(Handle)) else { return };
             if let Some(target) = transfers.successor_after_stall(&mut detector) {
                 transfer_to(&handle, target, "a working store").await;
+            } else if let Some(target) = transfers.successor_after_wal_stall(&mut wal_detector) {
+                transfer_to(&handle, target, "a working WAL").await;
             } else if let Some(target) = transfers.preferred_leader(&handle) {
                 transfer_to(&handle, target, "a higher priority").await;
             }
