@@ -42,7 +42,7 @@ enum Record {
     Violation(String),
 }
 
-/// One kind of request, which a client sends at a fixed interval.
+/// One kind of request, which a client sends at a fixed rate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub struct Probe {
     /// A member's name, or `all` for the client with all endpoints.

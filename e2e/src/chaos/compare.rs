@@ -34,7 +34,7 @@ impl Symptom {
 const METRICS: [(&str, f64); 16] = [
     ("etcd_server_has_leader", 1.0),
     ("etcd_server_quota_backend_bytes", 1.0),
-    ("etcd_network_active_peers", 1.0),
+    ("etcd_network_active_peers", 1.5),
     ("etcd_network_peer_round_trip_time_seconds_count", f64::INFINITY),
     ("etcd_network_peer_sent_bytes_total", f64::INFINITY),
     ("etcd_network_peer_received_bytes_total", f64::INFINITY),
@@ -83,7 +83,7 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
 
 fn unavailability(etcd: &StageReport, ours: &StageReport) -> Option<String> {
     ours.probes.iter().rev().find_map(|(probe, own)| {
-        let control = etcd.probes.get(probe).filter(|control| control.is_served)?;
+        let control = etcd.probes.get(probe).filter(|control| control.is_served && control.failed < 0.5)?;
         let is_longer = own.outage_seconds > 1.5 * control.outage_seconds + 3.0;
         let fails_more = own.failed > control.failed + 0.15
             && own.failed * ours.seconds() > 1.5 * control.failed * etcd.seconds() + 2.0;

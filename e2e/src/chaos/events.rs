@@ -15,6 +15,11 @@ use crate::wait::{self, Check};
 pub const NO_SPACE: &str = "database space exceeded";
 
 impl Event {
+    /// Returns whether its victim accepts requests, and lets them time out.
+    pub(super) fn hangs_requests(self) -> bool {
+        matches!(self, PauseLeader | IsolateLeader | PartialPartition | LateDelivery)
+    }
+
     /// Returns the member that can't serve until [`end`]. Events without one need no [`end`].
     pub(super) fn victim(self) -> Option<usize> {
         match self {

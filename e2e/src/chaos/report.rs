@@ -79,9 +79,10 @@ impl StageReport {
         Self { elections: term_at(span.end).saturating_sub(term_at(span.start)), probes: probes.collect(), span }
     }
 
-    /// Ignores the client with all endpoints, because it keeps using members that can't serve.
+    /// Returns whether each member serves its own client's writes, reads and watch.
     pub fn is_served(&self) -> bool {
-        self.probes.iter().all(|(probe, availability)| probe.target == "all" || availability.is_served)
+        let counts = |probe: &Probe| probe.target != "all" && matches!(&*probe.name, "writes" | "reads" | "watch");
+        self.probes.iter().all(|(probe, availability)| availability.is_served || !counts(probe))
     }
 
     pub fn seconds(&self) -> f64 {

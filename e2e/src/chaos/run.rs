@@ -56,8 +56,8 @@ struct Run<'a> {
 struct Observed {
     stage: Stage,
     span: Range<f64>,
-    /// The members whose clients count.
-    members: Vec<usize>,
+    /// The targets of the probes that count.
+    targets: Vec<String>,
 }
 
 impl Run<'_> {
@@ -107,7 +107,12 @@ impl Run<'_> {
             Err(error @ Error::Timeout { .. }) => drop(self.report.failures.insert(stage, error.to_string())),
             acted => acted?,
         }
-        let (acted, members) = (self.clients.now(), self.cluster.measured());
+        let acted = self.clients.now();
+        let mut targets: Vec<String> = self.cluster.measured().iter().map(|at| format!("m{at}")).collect();
+        // Chance decides how many requests the client with all endpoints sends to a member that hangs.
+        if self.cluster.frozen.is_none() && !matches!(stage, Stage::During(event) if event.hangs_requests()) {
+            targets.push("all".to_owned());
+        }
         let least_seconds = match stage {
             // A restarted member first waits for its peers, and only then shows how it treats clients.
             Stage::During(Event::LoseWal) => 2.0 * STAGE_SECONDS,
@@ -117,7 +122,7 @@ impl Run<'_> {
         };
         let earliest = (acted + 2.0).max(start + least_seconds);
         let latest = (acted + STAGE_SECONDS).max(start + self.cluster.timeout.as_secs_f64());
-        let mut observed = Observed { stage, span: acted..acted, members };
+        let mut observed = Observed { stage, span: acted..acted, targets };
         while observed.span.end < earliest || observed.span.end < latest && !self.is_served(&observed) {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.cluster.supervise()?;
@@ -184,9 +189,8 @@ impl Run<'_> {
 
 impl Observed {
     fn report(&self, trial: &Trial, samples: &[Sample]) -> StageReport {
-        let targets: Vec<String> = self.members.iter().map(|at| format!("m{at}")).chain(["all".to_owned()]).collect();
         let mut samples: Vec<Sample> =
-            samples.iter().filter(|sample| targets.contains(&sample.probe.target)).cloned().collect();
+            samples.iter().filter(|sample| self.targets.contains(&sample.probe.target)).cloned().collect();
         // How long a new member stays a learner depends on when `member promote` is retried.
         samples
             .retain(|sample| !sample.error.as_ref().is_some_and(|error| error.contains("not supported for learner")));

@@ -41,9 +41,9 @@ func (l *lease) expired() {
 }
 
 // renewals keeps a lease alive, and replaces it if it expires.
-func renewals(client *clientv3.Client) probe {
+func renewals(target string, client *clientv3.Client) probe {
 	var current atomic.Pointer[lease]
-	return probe{"all", "renewals", 500 * time.Millisecond, func(ctx context.Context) error {
+	return probe{target, "renewals", 500 * time.Millisecond, func(ctx context.Context) error {
 		held, sent := current.Load(), time.Since(started)
 		if held == nil {
 			granted, err := grant(ctx, client, 10)
@@ -61,8 +61,8 @@ func renewals(client *clientv3.Client) probe {
 }
 
 // expiries puts a key with a short lease, and waits for its deletion.
-func expiries(client *clientv3.Client) probe {
-	return probe{"all", "expiries", time.Second, func(ctx context.Context) error {
+func expiries(target string, client *clientv3.Client) probe {
+	return probe{target, "expiries", 2 * time.Second, func(ctx context.Context) error {
 		granted, err := grant(ctx, client, 2)
 		if err != nil {
 			return err

@@ -37,11 +37,14 @@ func main() {
 	all := connect(endpoints)
 	history := &history{}
 	probes := history.probes("all", all)
+	members := map[string]*clientv3.Client{}
 	for at, endpoint := range endpoints {
-		probes = append(probes, history.probes(fmt.Sprintf("m%d", at), connect([]string{endpoint}))...)
+		name := fmt.Sprint("m", at)
+		members[name] = connect([]string{endpoint})
+		probes = append(probes, history.probes(name, members[name])...)
 	}
 	for _, name := range flag.Args() {
-		probes = append(probes, prepare(name, all, history)...)
+		probes = append(probes, prepare(name, all, members, history)...)
 	}
 
 	started = time.Now()
@@ -55,7 +58,7 @@ func main() {
 }
 
 // prepare sets up an optional workload, and returns its probes.
-func prepare(name string, all *clientv3.Client, history *history) []probe {
+func prepare(name string, all *clientv3.Client, members map[string]*clientv3.Client, history *history) (probes []probe) {
 	switch name {
 	case "bursts":
 		return []probe{bursts(all)}
@@ -64,7 +67,9 @@ func prepare(name string, all *clientv3.Client, history *history) []probe {
 	case "lists":
 		return []probe{lists(all)}
 	case "leases":
-		return []probe{renewals(all), expiries(all)}
+		for target, client := range members {
+			probes = append(probes, renewals(target, client), expiries(target, client))
+		}
 	case "locks":
 		return []probe{locks(all)}
 	case "gateway":
@@ -76,7 +81,7 @@ func prepare(name string, all *clientv3.Client, history *history) []probe {
 	default:
 		log.Fatalf("no workload is named %q", name)
 	}
-	return nil
+	return probes
 }
 
 func connect(endpoints []string, options ...grpc.DialOption) *clientv3.Client {

@@ -14,7 +14,7 @@ import (
 // etcd's own timeout with default flags.
 const requestTimeout = 7 * time.Second
 
-// A probe sends a request at a fixed interval, whether or not earlier ones have returned. So a slow server gets the
+// A probe sends requests at a fixed rate, whether or not earlier ones have returned. So a slow server gets the
 // same requests as a fast one.
 type probe struct {
 	// A member's name, or "all".
@@ -38,7 +38,8 @@ func start(probes []probe) (stop func()) {
 	var running sync.WaitGroup
 	for _, probe := range probes {
 		running.Go(func() {
-			for pause := rand.N(probe.interval); sleep(ctx, pause) == nil; pause = probe.interval {
+			// Without jitter, round robin could send all requests of a probe to one member.
+			for sleep(ctx, probe.interval*3/4+rand.N(probe.interval/2)) == nil {
 				running.Go(func() { probe.send(ctx) })
 			}
 		})
