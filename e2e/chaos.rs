@@ -1,14 +1,12 @@
 //! `make chaos`: see docs/internals/chaos.md.
 
-use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Parser;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::{self, Flavour};
-use quorate_e2e::chaos::{Search, SideBySide, Trial};
+use quorate_e2e::chaos::{Options, Search, SideBySide, Trial};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -22,17 +20,10 @@ const NOT_RUN: u8 = 2;
 #[command(after_long_help = Trial::help())]
 struct Arguments {
     /// Runs only the trial with these words, once, and prints both reports.
-    #[arg(long, value_name = "WORDS", conflicts_with_all = ["minutes", "seed", "jobs"])]
+    #[arg(long, value_name = "WORDS")]
     trial: Option<Trial>,
-    /// How long new trials begin.
-    #[arg(long, default_value = "60")]
-    minutes: NonZero<u32>,
-    /// Chooses the sequence of trials [default: random].
-    #[arg(long)]
-    seed: Option<u64>,
-    /// How many trials run at once [default: two for each CPU, at most 8].
-    #[arg(long)]
-    jobs: Option<NonZero<usize>>,
+    #[command(flatten)]
+    search: Options,
     /// The server to compare with etcd [default: the development build].
     #[arg(long, value_name = "FILE")]
     server: Option<PathBuf>,
@@ -49,7 +40,7 @@ async fn main() -> ExitCode {
     }))
 }
 
-fn run(Arguments { trial, minutes, seed, jobs, server, output }: Arguments) -> Result<u8, Error> {
+fn run(Arguments { trial, search, server, output }: Arguments) -> Result<u8, Error> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Unexpected {
             what: "trials need loop devices and cgroups".into(),
@@ -74,11 +65,7 @@ fn run(Arguments { trial, minutes, seed, jobs, server, output }: Arguments) -> R
         println!("logs: {}", sides.logs(&trial).display());
         return Ok(FINDINGS);
     }
-    let seed = seed.unwrap_or_else(rand::random);
-    let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
-    println!("seed {seed}");
-    let search = Search::new(&sides, seed, Duration::from_mins(minutes.get().into()));
-    Ok(match search.run(jobs.map_or(8.min(2 * cpus), NonZero::get)) {
+    Ok(match Search::new(&sides, search).run() {
         (0, 0) => 0,
         (0, _) => NOT_RUN,
         _ => FINDINGS,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Resource, Stage, StageReport};
-use super::trial::{Condition, Event, Trial};
+use super::trial::{Condition, Event, Trial, Workload};
 
 /// Each symptom with its figures.
 pub type Differences = BTreeMap<Symptom, String>;
@@ -31,7 +31,7 @@ impl Symptom {
 
 /// Metrics, and the factor by which a member's value may differ from etcd's. With an infinite factor, it only must not
 /// be 0: the stages of two runs differ in length, and so do the counts.
-const METRICS: [(&str, f64); 16] = [
+const METRICS: [(&str, f64); 15] = [
     ("etcd_server_has_leader", 1.0),
     ("etcd_server_quota_backend_bytes", 1.0),
     ("etcd_network_active_peers", 1.5),
@@ -47,7 +47,6 @@ const METRICS: [(&str, f64); 16] = [
     ("etcd_mvcc_put_total", f64::INFINITY),
     ("etcd_mvcc_range_total", f64::INFINITY),
     ("etcd_debugging_mvcc_watcher_total", f64::INFINITY),
-    ("etcd_debugging_mvcc_slow_watcher_total", f64::INFINITY),
 ];
 
 pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
@@ -76,7 +75,9 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     }
     // After a failed command, the clusters may have different members.
     if etcd.failures.is_empty() && ours.failures.is_empty() {
-        found.extend(METRICS.iter().filter_map(|&(name, factor)| wrong_metric(etcd, ours, name, factor)));
+        // Other watchers are slow only for moments.
+        let slow = trial.has(Workload::StuckWatchers).then_some(("etcd_debugging_mvcc_slow_watcher_total", 2.0));
+        found.extend(METRICS.iter().chain(&slow).filter_map(|&(name, factor)| wrong_metric(etcd, ours, name, factor)));
     }
     found
 }

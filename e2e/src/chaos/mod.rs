@@ -22,6 +22,6 @@ mod trial;
 
 pub use report::Report;
 pub use run::run;
-pub use search::Search;
+pub use search::{Options, Search};
 pub use side_by_side::SideBySide;
 pub use trial::Trial;

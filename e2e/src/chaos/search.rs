@@ -1,6 +1,7 @@
 //! Runs new trials until a deadline. A difference becomes a finding if it repeats, and its trial is then reduced.
 
 use std::collections::BTreeSet;
+use std::num::NonZero;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -15,10 +16,30 @@ const REPEATS: usize = 3;
 /// After this many failures of the harness, the host is unlikely to support it.
 const MAX_ERRORS: usize = 5;
 
+#[derive(clap::Args)]
+#[group(conflicts_with = "trial")]
+pub struct Options {
+    /// How long new trials begin.
+    #[arg(long, default_value = "60")]
+    minutes: NonZero<u32>,
+    /// Chooses the sequence of trials [default: random].
+    #[arg(long)]
+    seed: Option<u64>,
+    /// How many trials run at once [default: three for each CPU, at most 8].
+    #[arg(long)]
+    jobs: Option<NonZero<usize>>,
+    /// Leaves these words out of all trials.
+    #[arg(long, value_name = "WORDS", value_delimiter = ',')]
+    without: Vec<Word>,
+    /// Reports each difference, without repeating or reducing its trial.
+    #[arg(long)]
+    no_repeat: bool,
+}
+
 pub struct Search<'a> {
     sides: &'a SideBySide,
     started: Instant,
-    duration: Duration,
+    options: Options,
     state: Mutex<State>,
 }
 
@@ -42,12 +63,16 @@ struct Finding {
 }
 
 impl<'a> Search<'a> {
-    pub fn new(sides: &'a SideBySide, seed: u64, duration: Duration) -> Self {
-        Self { sides, started: Instant::now(), duration, state: Mutex::new(State::new(seed)) }
+    pub fn new(sides: &'a SideBySide, options: Options) -> Self {
+        let seed = options.seed.unwrap_or_else(rand::random);
+        println!("seed {seed}");
+        Self { sides, started: Instant::now(), options, state: Mutex::new(State::new(seed)) }
     }
 
-    /// Runs `jobs` trials at a time, and prints the results. Returns the numbers of findings and of harness failures.
-    pub fn run(self, jobs: usize) -> (usize, usize) {
+    /// Prints the results. Returns the numbers of findings and of harness failures.
+    pub fn run(self) -> (usize, usize) {
+        let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let jobs = self.options.jobs.map_or(8.min(3 * cpus), NonZero::get);
         std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(|| self.work()))));
         let State { covered, trials, errors, findings, .. } = &*self.state.lock();
         findings.iter().for_each(|finding| println!("\n{}", self.describe(finding)));
@@ -71,7 +96,8 @@ impl<'a> Search<'a> {
     }
 
     fn explore(&self) {
-        let trial = self.state.lock().generator.trial();
+        let mut trial = self.state.lock().generator.trial();
+        trial.0.retain(|word| self.options.without.iter().all(|out| word != out && word.needs() != Some(*out)));
         let Some(differences) = self.differences(&trial) else { return };
         self.log(&format!("{trial}: {}", differences.values().next().map_or("ok", String::as_str)));
         let mut state = self.state.lock();
@@ -82,6 +108,9 @@ impl<'a> Search<'a> {
 
     /// Repeats the trial once, or reduces it after the last repeat.
     fn examine(&self, symptom: Symptom, mut finding: Finding) {
+        if self.options.no_repeat {
+            return self.state.lock().findings.push(finding);
+        }
         // A violated guarantee is never noise.
         if symptom != Symptom::Violation && finding.runs <= REPEATS {
             finding.keep_repeated(self.differences(&finding.trial).unwrap_or_default());
@@ -126,7 +155,8 @@ impl<'a> Search<'a> {
     }
 
     fn has_time(&self) -> bool {
-        self.started.elapsed() < self.duration && !*self.sides.interrupted.borrow()
+        self.started.elapsed() < Duration::from_mins(self.options.minutes.get().into())
+            && !*self.sides.interrupted.borrow()
     }
 
     fn log(&self, line: &str) {

@@ -281,14 +281,22 @@ impl fmt::Display for Trial {
     }
 }
 
+impl FromStr for Word {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let word = Word::all().find(|word| word.to_string() == name);
+        word.ok_or_else(|| format!("{name:?} isn't a word of a trial; --help lists them"))
+    }
+}
+
 impl FromStr for Trial {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut trial = Trial::default();
         for name in text.replace(',', " ").split_whitespace() {
-            let word = Word::all().find(|word| word.to_string() == name);
-            let word = word.ok_or_else(|| format!("{name:?} isn't a word of a trial; --help lists them"))?;
+            let word: Word = name.parse()?;
             if let Some(other) = trial.conflict(word) {
                 return Err(format!("{word} can't be combined with {other}; remove one of them"));
             }
