@@ -14,7 +14,7 @@ use quorate_store::Store;
 
 /// Interval for polling free space and new compactions.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Delay before retrying a failed leadership transfer. The leader accepts no requests during a transfer.
+/// Delay before retrying a leadership transfer. The leader accepts no requests during a transfer.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum time between restarts while the disk is still nearly full.
 const RESTART_INTERVAL: Duration = Duration::from_secs(3);
@@ -48,7 +48,7 @@ async fn watch_space(
     gate: &DiskFullGate,
 ) {
     let (disks, started) = (Arc::new(Mutex::new(usage)), Instant::now());
-    let mut failed: Option<Instant> = None;
+    let mut attempted: Option<Instant> = None;
     let mut before = SpaceLevel::Enough;
     loop {
         let was_full = raft.has_full_disk();
@@ -75,9 +75,11 @@ async fn watch_space(
             raft.declare_fatal(FatalReason { reason, remedy: Remedy::Restart });
             return;
         }
-        let may_transfer = failed.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL);
+        let may_transfer = attempted.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL);
         if is_full && may_transfer && raft.is_leader() && !raft.refuses_growth() {
-            failed = (!transfer_leadership(raft).await).then(Instant::now);
+            // Mixed members of earlier releases don't report a full disk, and transfer the leadership back.
+            let may_return = raft.capabilities().etcd_version.is_some() && raft.engine().successor().is_some();
+            attempted = (!transfer_leadership(raft).await || may_return).then(Instant::now);
         }
         tokio::time::sleep(wakeups::next(usage.next_check)).await;
     }

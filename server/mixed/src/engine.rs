@@ -1,8 +1,9 @@
 //! Passes the server's requests to the [driver](crate::driver).
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_consensus::{
     Capabilities, Change, ChangeRefusal, Engine, Error, Handle, LeaseOp, Member, Timing, is_learner_ready,
 };
@@ -21,6 +22,9 @@ use crate::compare::{self, Digests};
 use crate::driver::{Command, Proposal, Reply, Report};
 use crate::rafthttp::Transport;
 use crate::validate;
+
+/// As in etcd.
+const READ_INDEX_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct MixedEngine {
     pub commands: mpsc::Sender<Command>,
@@ -52,9 +56,11 @@ impl MixedEngine {
     }
 
     async fn request_read_index(&self, as_leader: bool) -> Result<Position, Error> {
-        // The request or the response may be lost.
-        let index = self.call(|reply| Command::ReadIndex { as_leader, reply });
-        timeout(self.timing.rpc, index).await.map_err(|_| Error::Timeout)?
+        // A request or its response may be lost, or only late. Each has its own context and is sent after this call
+        // began, so the response to any of them is valid.
+        let request = || self.call(move |reply| Command::ReadIndex { as_leader, reply });
+        let index = first_response(READ_INDEX_RETRY_INTERVAL.min(self.timing.rpc), request);
+        timeout(self.timing.inactivity + 2 * self.timing.rpc, index).await.map_err(|_| Error::Timeout)?
     }
 
     fn has_caught_up(&self, id: u64) -> bool {
@@ -150,8 +156,9 @@ impl Engine for MixedEngine {
     fn successor(&self) -> Option<u64> {
         let peers = self.transport.peers();
         let is_connected = |id: &u64| peers.get(id).is_some_and(|peer| peer.active_since.is_some());
+        let has_space = |id: &u64| peers.get(id).is_some_and(|peer| !peer.has_full_disk);
         let report = self.report.borrow();
-        report.voters.iter().copied().filter(is_connected).max_by_key(|id| report.matched.get(id))
+        report.voters.iter().copied().filter(is_connected).max_by_key(|id| (has_space(id), report.matched.get(id)))
     }
 
     async fn forward_lease(&self, leader: u64, op: LeaseOp) -> Result<i64, tonic::Status> {
@@ -232,6 +239,17 @@ impl Engine for MixedEngine {
     }
 }
 
+/// Repeats a request at each `interval`, without abandoning the earlier ones.
+async fn first_response<F: Future>(interval: Duration, request: impl Fn() -> F) -> F::Output {
+    let mut pending = FuturesUnordered::new();
+    loop {
+        pending.push(request());
+        if let Ok(Some(response)) = timeout(interval, pending.next()).await {
+            return response;
+        }
+    }
+}
+
 async fn finalized(raft: &Handle) {
     raft.wait_for(|capabilities| capabilities == Capabilities::ALL).await;
 }
@@ -244,5 +262,22 @@ fn stage(members: &[takeover::Member]) -> Stage {
         Stage::Ready
     } else {
         Stage::Mixed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn late_response_counts_although_other_requests_are_lost() {
+        let sent = watch::Sender::new(0);
+        let request = || async {
+            sent.send_modify(|sent| *sent += 1);
+            let number = *sent.borrow();
+            sent.subscribe().wait_for(|sent| number == 2 && *sent >= 4).await.unwrap();
+            number
+        };
+        assert_eq!(timeout(Duration::from_secs(60), first_response(Duration::from_millis(1), request)).await, Ok(2));
     }
 }

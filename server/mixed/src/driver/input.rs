@@ -7,7 +7,7 @@ use quorate_member::takeover::TakeoverState;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
-use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY};
+use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY, WalLag};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::{Event, PeerInfo};
 
@@ -16,6 +16,8 @@ const STALL_TIMEOUTS: u32 = 3;
 /// The same before the leader has applied an entry of its term.
 const NEW_LEADER_STALL_TIMEOUTS: u32 = 30;
 const MAX_STALL_DOUBLINGS: u32 = 6;
+/// Election timeouts by which a leader's WAL may lag behind a follower's.
+const WAL_LAG_TIMEOUTS: u32 = 2;
 
 impl Driver {
     pub(super) fn on_command(&mut self, command: Command) {
@@ -67,10 +69,11 @@ impl Driver {
     }
 
     pub(super) async fn on_tick(&mut self) -> Result<(), Error> {
-        // The election timeout starts once the vote is durable, as in etcd. A leader's vote always is.
-        if !self.after_sync.is_syncing_vote() {
+        // The election timer pauses during fsyncs, as in etcd. An etcd leader sends no heartbeats during its own.
+        if self.raft.is_leader() || !self.after_sync.is_syncing() {
             self.raft.tick(rand::random());
         }
+        self.exchange_disk_states();
         self.transfer_if_stalled();
         let (options, log) = (self.startup.options(), self.raft.log());
         self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
@@ -83,25 +86,51 @@ impl Driver {
         self.follow_etcd_version().await
     }
 
+    pub(super) fn exchange_disk_states(&self) {
+        self.transport.set_disk_full(self.handle.has_full_disk());
+        let peers = self.transport.peers().into_iter().map(|(id, peer)| (id, peer.has_full_disk));
+        self.handle.set_peer_disks(&self.status, peers);
+    }
+
+    fn transfer_if_stalled(&mut self) {
+        let (is_wal_stalled, is_store_stalled) = (self.tick_wal_stall(), self.tick_store_stall());
+        if (is_wal_stalled || is_store_stalled)
+            && let Some(successor) = self.handle.engine().successor()
+        {
+            let part = if is_store_stalled { "store" } else { "WAL" };
+            tracing::warn!(to = format!("{successor:x}"), "transferring leadership because the {part} has stalled");
+            (self.stalled_for, self.wal_lag) = Default::default();
+            self.stall_doublings = MAX_STALL_DOUBLINGS.min(self.stall_doublings + u32::from(is_store_stalled));
+            self.raft.transfer_leadership(successor);
+        }
+    }
+
+    /// A leader whose WAL has stalled commits only while it reaches a quorum of other members.
+    fn tick_wal_stall(&mut self) -> bool {
+        // With most disks full, a successor might not get its votes.
+        if !self.raft.is_leader() || self.handle.refuses_growth() {
+            self.wal_lag = WalLag::default();
+            return false;
+        }
+        let voters = self.raft.active_followers().filter(|(_, progress)| progress.is_voter);
+        let matched = voters.map(|(_, progress)| progress.matched).max().unwrap_or_default();
+        let ticks = self.wal_lag.tick(self.raft.log().last().index, self.storage.wal.durable_index(), matched);
+        let options = self.startup.options();
+        options.heartbeat * ticks > options.election * WAL_LAG_TIMEOUTS
+    }
+
     /// A leader whose store has stalled still commits, but can't renew or expire leases, or change the membership.
     ///
     /// etcd's protocol doesn't show what the followers have applied. So that the leadership doesn't circle while all
     /// stores are slow, a new leader waits longer, and each transfer doubles this member's wait.
-    fn transfer_if_stalled(&mut self) {
+    fn tick_store_stall(&mut self) -> bool {
         let (options, log) = (self.startup.options(), self.raft.log());
         // The job that watches the disks decides about a full one.
         let is_waiting = self.raft.is_leader() && !self.applying.is_empty() && !self.handle.has_full_disk();
         self.stalled_for = if is_waiting { self.stalled_for + options.heartbeat } else { Duration::ZERO };
         let is_new_leader = log.term_of(log.applied()) != Some(self.raft.term());
         let timeouts = if is_new_leader { NEW_LEADER_STALL_TIMEOUTS } else { STALL_TIMEOUTS } << self.stall_doublings;
-        if self.stalled_for > options.election * timeouts
-            && let Some(successor) = self.handle.engine().successor()
-        {
-            tracing::warn!(to = format!("{successor:x}"), "transferring leadership because the store has stalled");
-            self.stalled_for = Duration::ZERO;
-            self.stall_doublings = MAX_STALL_DOUBLINGS.min(self.stall_doublings + 1);
-            self.raft.transfer_leadership(successor);
-        }
+        self.stalled_for > options.election * timeouts
     }
 
     /// etcd drops a proposal that it can't append, and its client waits for a timeout. This member tries again.

@@ -8,6 +8,7 @@ mod output;
 mod requests;
 mod storage;
 mod sync;
+mod wal_lag;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -31,6 +32,7 @@ use sync::SyncQueue;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
+use wal_lag::WalLag;
 
 use crate::engine::MixedEngine;
 use crate::rafthttp::{self, Event, Transport};
@@ -117,6 +119,7 @@ struct Driver {
     /// How long this leader has waited for that batch.
     stalled_for: Duration,
     stall_doublings: u32,
+    wal_lag: WalLag,
     /// Each returns the index through which to purge the log.
     flushing: JoinSet<Result<u64, Error>>,
     /// The applied index at the start of the last flush.
@@ -214,6 +217,7 @@ fn spawn(
         applying: JoinSet::new(),
         stalled_for: Duration::ZERO,
         stall_doublings: 0,
+        wal_lag: WalLag::default(),
         flushing: JoinSet::new(),
         snapshot_index: store.flushed().index,
         is_flush_due: store.flushed() < store.applied(),

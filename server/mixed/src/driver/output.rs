@@ -152,6 +152,8 @@ impl Driver {
         if is_new_leader || has_new_members {
             let is_learner = members.iter().any(|member| member.id == own_id && member.is_learner);
             self.status = Status { leader, leader_since: None, term, is_learner, members: members.to_vec() };
+            // A new leader with a full disk must know the others' before it decides on a transfer.
+            self.exchange_disk_states();
             self.startup.publish_status(self.status.clone());
         }
     }

@@ -38,6 +38,10 @@ impl SyncQueue {
         self.callback()
     }
 
+    pub fn is_syncing(&self) -> bool {
+        *self.durable.borrow() < self.issued
+    }
+
     pub fn is_syncing_vote(&self) -> bool {
         *self.durable.borrow() < self.last_vote
     }

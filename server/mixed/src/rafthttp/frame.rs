@@ -20,7 +20,8 @@ const PREALLOCATED_BYTES_MAX: usize = 4 << 20;
 /// etcd closes a stream after five seconds without data, whatever its timing flags are.
 pub const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the message that keeps an idle stream open. It isn't for Raft.
+/// Returns the message that keeps an idle stream open. It isn't for Raft. Quorate sets its `reject` while the sender's
+/// disk is full, which etcd ignores.
 pub fn link_heartbeat() -> Message {
     Message { kind: Kind::Heartbeat as i32, ..Message::default() }
 }
@@ -51,14 +52,23 @@ impl Reader {
     }
 
     pub async fn message(&mut self) -> Result<Message, Error> {
-        let length = self.exactly(size_of::<u64>()).await?.get_u64();
-        if length > MESSAGE_BYTES_MAX as u64 {
-            return Err(Error::Invalid("a message is larger than 512 MiB"));
-        }
-        Ok(Message::decode(self.exactly(length as usize).await?)?)
+        Ok(Message::decode(self.frame(MESSAGE_BYTES_MAX).await?)?)
     }
 
-    async fn exactly(&mut self, length: usize) -> Result<Bytes, Error> {
+    /// `free_bytes` is what the message's earlier frames have left of [`MESSAGE_BYTES_MAX`].
+    pub async fn frame(&mut self, free_bytes: usize) -> Result<Bytes, Error> {
+        let length = self.number().await?;
+        if length > free_bytes as u64 {
+            return Err(Error::Invalid("a message is larger than 512 MiB"));
+        }
+        self.exactly(length as usize).await
+    }
+
+    pub async fn number(&mut self) -> Result<u64, Error> {
+        Ok(self.exactly(size_of::<u64>()).await?.get_u64())
+    }
+
+    pub async fn exactly(&mut self, length: usize) -> Result<Bytes, Error> {
         Some(self.up_to(length).await?).filter(|bytes| bytes.len() == length).ok_or(Error::Ended)
     }
 

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use quorate_consensus::CLUSTER_ID_HEADER;
 use quorate_member::takeover::EtcdVersion;
 use quorate_telemetry::throttle::Throttle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{Error, Event, Options};
@@ -26,6 +26,7 @@ pub struct Local {
     pub events: mpsc::Sender<Event>,
     pub stop: CancellationToken,
     pub refusal_warnings: Throttle,
+    pub has_full_disk: watch::Sender<bool>,
     /// Empty until this member has applied its own addition.
     urls: Mutex<String>,
 }
@@ -44,6 +45,7 @@ impl Local {
             events,
             stop: CancellationToken::new(),
             refusal_warnings: Throttle::default(),
+            has_full_disk: watch::Sender::new(false),
             urls: Mutex::default(),
         }
     }

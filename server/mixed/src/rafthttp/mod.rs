@@ -1,11 +1,11 @@
 //! etcd's peer protocol, on HTTP/1.1.
 //!
-//! Each member requests an endless response from each peer, and reads that peer's Raft messages from it. Messages for a
-//! peer that has no such stream open are POSTed one by one.
+//! Each member requests two endless responses from each peer, and reads that peer's Raft messages from them. Messages
+//! for a peer that has no such stream open are POSTed one by one.
 //!
 //! - [`local`]: this member's headers, and the checks of its peers' headers.
 //! - [`peer`]: the state and the tasks for one peer. [`client`] has its connections, and [`queue`] its unsent messages.
-//! - [`routes`]: the handlers. [`frame`]: the encoding of streams.
+//! - [`routes`]: the handlers. [`stream`], [`frame`]: the encoding of streams.
 //! - [`snapshot`], [`forward`]: both sides of snapshot transfers, and of the requests that only the leader serves.
 //! - [`digest`]: the comparison before a finalization.
 
@@ -19,6 +19,7 @@ mod peer;
 mod queue;
 mod routes;
 mod snapshot;
+mod stream;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,6 +40,7 @@ use self::local::Local;
 use self::peer::Peer;
 pub use self::routes::finalized_router;
 pub use self::snapshot::ReceivedSnapshot;
+use self::stream::Stream;
 use crate::message::Message;
 
 /// With this many peers, senders that aren't known members are refused.
@@ -81,6 +83,8 @@ pub struct PeerInfo {
     pub version: EtcdVersion,
     /// When the peer's stream to this member began. `None` while there is none.
     pub active_since: Option<Instant>,
+    /// etcd and earlier releases never report it.
+    pub has_full_disk: bool,
 }
 
 /// Clones are cheap. Dropping the last one stops the transport.
@@ -124,6 +128,11 @@ impl Transport {
         if let Ok(peer) = self.peer(message.to) {
             peer.send(message);
         }
+    }
+
+    /// Tells the peers whether this member's disk is full.
+    pub fn set_disk_full(&self, is_full: bool) {
+        self.0.local.has_full_disk.send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
     }
 
     /// Returns the peers that have been in contact since the start, as last seen.
@@ -251,11 +260,41 @@ mod tests {
         let peer = node.add(&serve(2, Router::new()).await);
         let entry = raftpb::Entry { r#type: Some(raftpb::EntryType::EntryConfChangeV2 as i32), ..Default::default() };
         for is_quorate in [true, false] {
-            let stream = peer.clone().open_stream(Server { is_quorate, version: VERSION });
+            let stream = peer.clone().open_stream(Stream::Message, Server { is_quorate, version: VERSION });
             peer.send(Message { entries: vec![entry.clone()], ..append(2) });
             peer.send(append(2));
             let first = frame::Reader::new(stream, TIMEOUT, peer.meter.clone()).message().await.unwrap();
             assert_eq!(first.is_quorate_only(), is_quorate);
+        }
+    }
+
+    #[tokio::test]
+    async fn heartbeat_does_not_queue_behind_appends_or_proposals() {
+        let node = Node::start(7, 1).await;
+        let peer = node.add(&serve(2, Router::new()).await);
+        let [mut messages, appends] = [Stream::Message, Stream::Append].map(|stream| {
+            let body = peer.clone().open_stream(stream, Server { is_quorate: false, version: VERSION });
+            frame::Reader::new(body, TIMEOUT, peer.meter.clone())
+        });
+        for kind in [Kind::App, Kind::Prop, Kind::Heartbeat] {
+            peer.send(Message { kind: kind.into(), ..append(2) });
+        }
+        assert_eq!(messages.message().await.unwrap().kind(), Kind::Heartbeat);
+        assert_eq!(stream::AppendReader::new(appends, 1, 2).message().await.unwrap(), append(2));
+    }
+
+    #[tokio::test]
+    async fn peer_learns_disk_state_at_connection_and_after_change() {
+        let (first, second) = (Node::start(7, 1).await, Node::start(7, 2).await);
+        second.add(&first.member);
+        for is_full in [true, false, true] {
+            first.transport.set_disk_full(is_full);
+            let learned = async {
+                while second.transport.peers().get(&1).is_none_or(|peer| peer.has_full_disk != is_full) {
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::time::timeout(TIMEOUT, learned).await.unwrap();
         }
     }
 

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::{self, Client, Connection};
 use super::local::{Local, Server, hex};
+use super::stream::{AppendReader, Stream};
 use super::{Error, Event, PeerInfo, frame, queue, routes};
 use crate::message::{Kind, Message};
 
@@ -43,22 +44,35 @@ pub struct Peer {
     pub lease_slots: Semaphore,
     state: Mutex<State>,
     posts: queue::Sender,
+    posted_appends: queue::Sender,
     /// etcd blocks a proposal's POST while it has no leader. Votes must not wait for that.
     posted_proposals: queue::Sender,
-    redial: Notify,
+    /// By [`Stream`].
+    redial: [Notify; 2],
+    activated: Notify,
 }
 
 #[derive(Default)]
 struct State {
     server: Option<Server>,
     active_since: Option<Instant>,
-    /// The stream to the peer, and the server that requested it.
-    stream: Option<(queue::Sender, Server)>,
+    has_full_disk: bool,
+    /// The streams to the peer by [`Stream`], each with the server that requested it.
+    streams: [Option<(queue::Sender, Server)>; 2],
+}
+
+impl State {
+    /// Large messages fall back to the message stream, because earlier releases request no other.
+    fn stream_for(&self, kind: Kind) -> Option<&(queue::Sender, Server)> {
+        let open = |stream: Stream| self.streams[stream as usize].as_ref().filter(|(queue, _)| queue.is_open());
+        open(Stream::Append).filter(|_| matches!(kind, Kind::App | Kind::Prop)).or_else(|| open(Stream::Message))
+    }
 }
 
 impl Peer {
     pub fn start(local: Arc<Local>, id: u64, urls: &[String]) -> Arc<Self> {
         let (posts, queued_posts) = queue::new(POST_CAPACITY);
+        let (posted_appends, queued_appends) = queue::new(POST_CAPACITY);
         // Raft doesn't repeat a dropped proposal, so these get the longer queue.
         let (posted_proposals, queued_proposals) = queue::new(STREAM_CAPACITY);
         let peer = Arc::new(Self {
@@ -72,17 +86,19 @@ impl Peer {
             lease_slots: Semaphore::new(client::IDLE_CONNECTIONS_MAX),
             state: Mutex::default(),
             posts,
+            posted_appends,
             posted_proposals,
-            redial: Notify::new(),
+            redial: Default::default(),
+            activated: Notify::new(),
         });
-        tokio::spawn(peer.clone().run(queued_posts, queued_proposals));
+        tokio::spawn(peer.clone().run([queued_posts, queued_appends, queued_proposals]));
         peer
     }
 
     pub fn info(&self) -> Option<PeerInfo> {
         let state = self.state.lock();
         let Server { is_quorate, version } = state.server?;
-        Some(PeerInfo { is_quorate, version, active_since: state.active_since })
+        Some(PeerInfo { is_quorate, version, active_since: state.active_since, has_full_disk: state.has_full_disk })
     }
 
     pub fn set_server(&self, server: Server) {
@@ -90,12 +106,13 @@ impl Peer {
     }
 
     pub fn send(&self, message: Message) {
-        let is_queued = match self.state.lock().stream.as_ref().filter(|(queue, _)| queue.is_open()) {
+        let is_queued = match self.state.lock().stream_for(message.kind()) {
             Some((queue, server)) if server.is_quorate => queue.push(message),
             // A POST won't do either: etcd may have replaced Quorate at the peer's URL.
             _ if message.is_quorate_only() => false,
             Some((queue, _)) => queue.push(message),
             None if message.kind() == Kind::Prop => self.posted_proposals.push(message),
+            None if message.kind() == Kind::App => self.posted_appends.push(message),
             None => self.posts.push(message),
         };
         if !is_queued {
@@ -104,32 +121,40 @@ impl Peer {
     }
 
     /// Returns a new stream to the peer, and ends the previous one.
-    pub fn open_stream(self: Arc<Self>, server: Server) -> Body {
+    pub fn open_stream(self: Arc<Self>, stream: Stream, server: Server) -> Body {
         let (sender, receiver) = queue::new(STREAM_CAPACITY);
-        self.state.lock().stream = Some((sender, server));
-        self.redial.notify_one();
-        Body::from_stream(futures::stream::unfold((self, receiver), |(peer, mut queue)| async move {
+        self.state.lock().streams[stream as usize] = Some((sender, server));
+        self.redial[stream as usize].notify_one();
+        let mut is_full = self.local.has_full_disk.subscribe();
+        if *is_full.borrow() {
+            is_full.mark_changed();
+        }
+        let state = (self, receiver, is_full);
+        Body::from_stream(futures::stream::unfold(state, move |(peer, mut queue, mut is_full)| async move {
+            let link_heartbeat = || Message { reject: *peer.local.has_full_disk.borrow(), ..frame::link_heartbeat() };
             let first = tokio::select! {
                 biased;
+                Ok(()) = is_full.changed(), if stream == Stream::Message => link_heartbeat(),
                 message = queue.pop() => message?,
                 () = peer.stop.cancelled() => return None,
-                () = sleep(frame::LINK_HEARTBEAT_INTERVAL) => frame::link_heartbeat(),
+                () = sleep(frame::LINK_HEARTBEAT_INTERVAL) => link_heartbeat(),
             };
             let mut batch = BytesMut::new();
-            frame::encode(&first, &mut batch);
+            stream.encode(&first, &mut batch);
             while batch.len() < BATCH_BYTES
                 && let Some(next) = queue.try_pop()
             {
-                frame::encode(&next, &mut batch);
+                stream.encode(&next, &mut batch);
             }
             peer.meter.sent(batch.len() as u64);
-            Some((Ok::<_, Infallible>(batch.freeze()), (peer, queue)))
+            Some((Ok::<_, Infallible>(batch.freeze()), (peer, queue, is_full)))
         }))
     }
 
-    async fn run(self: Arc<Self>, posts: queue::Receiver, proposals: queue::Receiver) {
+    async fn run(self: Arc<Self>, posts: [queue::Receiver; 3]) {
         tracing::info!(remote_peer_id = hex(self.id), "started remote peer");
-        let tasks = futures::future::join4(self.read(), self.post_all(posts), self.post_all(proposals), self.probe());
+        let posts = futures::future::join_all(posts.map(|queue| self.post_all(queue)));
+        let tasks = futures::future::join4(self.read(Stream::Message), self.read(Stream::Append), posts, self.probe());
         self.stop.run_until_cancelled(tasks).await;
         // After finalization, the native transport reports this metric.
         if self.state.lock().active_since.take().is_some() && !self.local.stop.is_cancelled() {
@@ -138,59 +163,86 @@ impl Peer {
         tracing::info!(remote_peer_id = hex(self.id), "stopped remote peer");
     }
 
-    /// Keeps a stream from the peer open.
-    async fn read(&self) {
+    /// Keeps a stream from the peer open. The message stream alone decides whether the peer is active.
+    async fn read(&self, stream: Stream) {
         let timing = self.local.options.timing;
         let mut backoff = Backoff::new(timing.heartbeat / 20, timing.rpc);
         // Separate, so that a refused connection during the peer's restart doesn't hide what the peer then responds.
         let (connect_warnings, response_warnings) = (Throttle::default(), Throttle::default());
         loop {
+            let mut opened = None;
             let (error, warnings) = match self.client.connect().await {
                 Ok(mut connection) => {
-                    let Err(error) = self.read_stream(&mut connection).await;
+                    let Err(error) = match self.request_stream(stream, &mut connection).await {
+                        Ok(frames) => {
+                            opened = Some(Instant::now());
+                            match stream {
+                                Stream::Message => self.read_messages(frames).await,
+                                Stream::Append => self.read_appends(frames).await,
+                            }
+                        }
+                        Err(error) => Err(error),
+                    };
                     self.client.discard(connection);
                     (error, &response_warnings)
                 }
                 Err(error) => (error, &connect_warnings),
             };
-            let active_since = self.state.lock().active_since.take();
-            if let Some(since) = active_since {
+            if opened.is_some_and(|since| since.elapsed() >= timing.heartbeat) {
+                backoff.reset();
+            }
+            if stream == Stream::Append {
+                tracing::debug!(remote_peer_id = hex(self.id), %error, "failed to read the append stream");
+            } else if opened.is_some() {
                 self.on_inactive(&error);
-                if since.elapsed() >= timing.heartbeat {
-                    backoff.reset();
-                }
             } else if !matches!(error, Error::Finalized) && warnings.allows() {
                 activity_log::log_unhealthy(self.id, error_chain(&error));
             }
-            let _ = timeout(backoff.next_delay(), self.redial.notified()).await;
+            let _ = timeout(backoff.next_delay(), self.redial[stream as usize].notified()).await;
         }
     }
 
-    async fn read_stream(&self, connection: &mut Connection) -> Result<Infallible, Error> {
+    async fn request_stream(&self, stream: Stream, connection: &mut Connection) -> Result<frame::Reader, Error> {
         let timing = self.local.options.timing;
-        let request = Request::get(format!("{}/{:x}", routes::STREAM_PATH, self.local.id())).body(Body::empty())?;
+        let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
         let response = timeout(timing.fetch, self.client.send(connection, request)).await??;
         self.set_server(self.local.identify(response.headers())?);
+        Ok(frame::Reader::new(response.into_body(), timing.inactivity, self.meter.clone()))
+    }
+
+    async fn read_messages(&self, mut frames: frame::Reader) -> Result<Infallible, Error> {
         self.on_active();
-        let mut reader = frame::Reader::new(response.into_body(), timing.inactivity, self.meter.clone());
         loop {
-            let message = reader.message().await?;
-            if !frame::is_link_heartbeat(&message) {
+            let message = frames.message().await?;
+            if frame::is_link_heartbeat(&message) {
+                self.state.lock().has_full_disk = message.reject;
+            } else {
                 self.local.deliver(message).await?;
             }
         }
     }
 
+    async fn read_appends(&self, frames: frame::Reader) -> Result<Infallible, Error> {
+        let mut appends = AppendReader::new(frames, self.id, self.local.id());
+        loop {
+            self.local.deliver(appends.message().await?).await?;
+        }
+    }
+
     fn on_active(&self) {
-        self.state.lock().active_since = Some(Instant::now());
+        let mut state = self.state.lock();
+        (state.active_since, state.has_full_disk) = (Some(Instant::now()), false);
+        drop(state);
+        self.activated.notify_one();
         self.local.options.observer.active(self.id, true);
         activity_log::log_active(self.local.id(), self.id);
     }
 
     fn on_inactive(&self, error: &Error) {
+        self.state.lock().active_since = None;
         if matches!(error, Error::Timeout) {
             // The other connections are probably dead too, and TCP takes minutes to notice.
-            self.state.lock().stream = None;
+            self.state.lock().streams = Default::default();
             self.unresponsive.notify_waiters();
         }
         self.local.options.observer.active(self.id, false);
@@ -219,7 +271,7 @@ impl Peer {
     async fn probe(&self) {
         let options = &self.local.options;
         loop {
-            sleep(options.timing.keepalive).await;
+            let _ = timeout(options.timing.keepalive, self.activated.notified()).await;
             let started = Instant::now();
             if let Ok(request) = Request::get(routes::PROBING_PATH).body(Body::empty())
                 && self.client.call(request).await.is_ok()

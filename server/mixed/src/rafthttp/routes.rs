@@ -1,6 +1,5 @@
 //! The handlers on the peer port.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
@@ -9,7 +8,6 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
-use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 use prost::Message as _;
@@ -18,15 +16,14 @@ use quorate_format::position::Position;
 use quorate_jobs::Lessor;
 use quorate_store::Store;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::local::{FINALIZED_HEADER, FROM_HEADER, Server, TO_HEADER, URLS_HEADER, header, hex, id_header, set_header};
-use super::{Error, Options, Peer, Transport, digest, forward, frame, snapshot};
+use super::{Error, Options, Peer, Stream, Transport, digest, forward, frame, snapshot};
 use crate::compare::Digests;
 use crate::message::Message;
 
 pub const MESSAGE_PATH: &str = "/raft";
-pub const STREAM_PATH: &str = "/raft/stream/message";
 pub const SNAPSHOT_PATH: &str = "/raft/snapshot";
 pub const PROBING_PATH: &str = "/raft/probing";
 
@@ -39,8 +36,8 @@ impl Transport {
     pub(super) fn router_with(&self, other_routes: Router) -> Router {
         Router::new()
             .route(MESSAGE_PATH, post(receive_message))
-            .route(&format!("{STREAM_PATH}/{{from}}"), get(message_stream))
-            .route("/raft/stream/msgapp/{from}", get(append_stream))
+            .route(&format!("{}/{{from}}", Stream::Message.path()), get(message_stream))
+            .route(&format!("{}/{{from}}", Stream::Append.path()), get(append_stream))
             .route(SNAPSHOT_PATH, post(snapshot::receive))
             .route(PROBING_PATH, get(probing))
             .with_state(self.clone())
@@ -139,16 +136,11 @@ async fn receive_message(Sender { peer, .. }: Sender, body: Body) -> Result<Stat
 }
 
 async fn message_stream(Sender { peer, server }: Sender) -> Body {
-    peer.open_stream(server)
+    peer.open_stream(Stream::Message, server)
 }
 
-/// Serves etcd's second stream, which has a shorter encoding for appends. etcd accepts appends on either stream, but
-/// marks a peer as inactive whenever it can't open one. So this one carries only its link heartbeat, a zero byte.
-async fn append_stream(Sender { peer, .. }: Sender) -> Body {
-    Body::from_stream(futures::stream::unfold(peer.stop.clone(), |stop| async move {
-        stop.run_until_cancelled(sleep(frame::LINK_HEARTBEAT_INTERVAL)).await?;
-        Some((Ok::<_, Infallible>(Bytes::from_static(&[0])), stop))
-    }))
+async fn append_stream(Sender { peer, server }: Sender) -> Body {
+    peer.open_stream(Stream::Append, server)
 }
 
 /// etcd compares the time with its own, to warn of clock drift.

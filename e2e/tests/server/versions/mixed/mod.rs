@@ -6,6 +6,7 @@ mod finalize;
 mod kube_apiserver;
 mod rolling;
 mod shadow;
+mod streams;
 mod voters;
 mod workload;
 
