@@ -378,6 +378,11 @@ impl Handle {
         self.0.local.heartbeats.set_disk_full(is_full);
     }
 
+    /// Records whether each peer's disk is full, for an engine whose heartbeats don't carry that.
+    pub fn set_peer_disks(&self, status: &Status, peers: impl Iterator<Item = (u64, bool)>) {
+        self.0.local.heartbeats.set_peer_disks(status, peers);
+    }
+
     /// Records whether the WAL or the store is stalled on a full disk. Requests that need them then fail fast, so that
     /// clients switch to other members.
     pub fn set_stalled(&self, is_stalled: bool) {

@@ -78,9 +78,10 @@ impl HeartbeatReports {
 
     /// Returns whether writes that grow the store are rejected, because no quorum of voters has free disk space.
     fn refuses_growth(&self) -> bool {
-        if self.leader != self.own_id {
-            return self.leader_refuses_growth;
-        }
+        if self.leader == self.own_id { self.are_most_disks_full() } else { self.leader_refuses_growth }
+    }
+
+    fn are_most_disks_full(&self) -> bool {
         let full = self.voters.iter().filter(|voter| self.full.contains(voter)).count();
         full > 0 && (self.voters.len() - full) * 2 <= self.voters.len()
     }
@@ -124,6 +125,14 @@ impl HeartbeatState {
     /// Records whether this member's own disk is full.
     pub fn set_disk_full(&self, is_full: bool) {
         self.reports.lock().set_disk_full(self.own_id, is_full);
+    }
+
+    /// Replaces the heartbeats: a follower derives its leader's decision from the peers' own reports.
+    pub fn set_peer_disks(&self, status: &Status, peers: impl Iterator<Item = (u64, bool)>) {
+        let mut reports = self.reports.lock();
+        peers.for_each(|(id, is_full)| reports.set_disk_full(id, is_full));
+        reports.on_status(status);
+        reports.leader_refuses_growth = reports.are_most_disks_full();
     }
 
     pub fn is_full(&self, member: u64) -> bool {

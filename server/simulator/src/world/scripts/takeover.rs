@@ -21,7 +21,7 @@ use crate::member::process::Components;
 use crate::world::World;
 
 /// Consecutive seeds take these scripts in turn.
-pub(super) const SCRIPTS: [Script; 9] = [
+pub(super) const SCRIPTS: [Script; 10] = [
     Script::new("takeover-no-faults", Setup::Takeover, without_faults),
     Script::new("takeover-missed-entry", Setup::Takeover, leave_member_behind),
     Script::new("takeover-lost-leader", Setup::Takeover, depose_leader),
@@ -31,6 +31,7 @@ pub(super) const SCRIPTS: [Script; 9] = [
     Script::new("takeover-membership", Setup::Takeover, change_membership),
     Script::new("takeover-slow-votes", Setup::Takeover, slow_votes::change_member_and_fail_over),
     Script::new("takeover-stalled-store", Setup::Takeover, stalled_store::stall_leader_then_all),
+    Script::new("takeover-stalled-wal", Setup::Takeover, stall_leader_wal),
 ];
 const MAX_RTT: Duration = Duration::from_millis(40);
 /// Maximum number of random faults before the finalization.
@@ -322,4 +323,18 @@ fn change_membership(world: &mut World) -> Result<(), String> {
         }
     }
     Err(format!("member {removed} can't be removed after the finalization"))
+}
+
+/// Checks that a leader is replaced during one long fsync.
+fn stall_leader_wal(world: &mut World) -> Result<(), String> {
+    let ((leader, _), latency) = (world.leader_and_followers()?, world.election_timeouts(10));
+    let term = world.checks.elections.term();
+    world.cluster.log_fault(format_args!("the disk of member {leader} takes {latency:?}"));
+    world.machine(leader)?.disk.set_fixed_latency(latency);
+    world.workload.clients.one_shot_put(&mut world.cluster, &world.checks.history, leader);
+    if !world.wait_for(latency, |world| world.checks.elections.term() > term)? {
+        return Err("a member whose WAL hangs stays leader".to_owned());
+    }
+    world.cluster.heal_disk(leader);
+    world.run_for(latency)
 }
