@@ -105,12 +105,14 @@ impl Campaigner {
         if view.is_idle() {
             return Ok(None);
         }
+        let probed = Instant::now();
         let leader_exited = match policy.suspected_leader(&view) {
-            Some(leader) => self.has_exited(leader, policy.slot()).await,
+            Some(leader) => self.has_exited(leader, policy.probe_timeout(&view)).await,
             None => false,
         };
         let ElectionAction { step_down, forget_leader, campaign, pause } =
             policy.decide(&view, leader_exited, rand::random());
+        let pause = pause.saturating_sub(probed.elapsed());
         let term = types::term(vote.leader_id.term);
         if let Some(transfer) = transfer.filter(|_| step_down) {
             if log.allows_about(term) {

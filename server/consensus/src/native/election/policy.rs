@@ -117,7 +117,7 @@ impl ElectionPolicy {
     }
 
     /// Returns the time slot in which each follower of a dead leader campaigns.
-    pub fn slot(&self) -> Duration {
+    fn slot(&self) -> Duration {
         self.heartbeat.max(MIN_CAMPAIGN_SLOT)
     }
 
@@ -125,6 +125,13 @@ impl ElectionPolicy {
     pub fn suspected_leader(&self, view: &ElectionState) -> Option<u64> {
         let should_check = view.candidate_rank().is_some() && self.exited_leader != Some(view.vote);
         (should_check && self.misses_heartbeats(view)).then_some(view.vote.leader_id.voted_for)
+    }
+
+    /// Returns how long that check may take. It ends when a campaign is due: all followers begin their checks together,
+    /// so they would otherwise campaign together, and split the vote.
+    pub fn probe_timeout(&self, view: &ElectionState) -> Duration {
+        let due = self.timer.as_ref().map_or(Duration::MAX, |timer| timer.last_elapsed + timer.remaining());
+        self.slot().min(due.saturating_sub(view.since_contact))
     }
 
     fn misses_heartbeats(&self, view: &ElectionState) -> bool {
@@ -233,5 +240,29 @@ impl ElectionTimer {
     fn remaining(&self) -> Duration {
         let extra_delay = if self.failover.is_some() { Duration::ZERO } else { self.extra_delay };
         (self.timeout + extra_delay).saturating_sub(self.last_elapsed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probes_of_silent_leader_do_not_delay_campaign() {
+        let mut policy = ElectionPolicy::new(Duration::from_millis(100), Duration::from_secs(1), 0.125);
+        let mut view = ElectionState {
+            own_id: 1,
+            vote: types::vote(2, 2, true).unwrap(),
+            since_contact: Duration::from_millis(200),
+            voter_rank: Some(VoterRank { voters: 3, rank: 0, earlier: Vec::new(), avoids_leading: false }),
+            transfer_elapsed: None,
+            round_trip: Duration::ZERO,
+        };
+        while let (probe, ElectionAction { campaign: false, pause, .. }) =
+            (policy.probe_timeout(&view), policy.decide(&view, false, 0.0))
+        {
+            view.since_contact += probe.max(pause);
+        }
+        assert_eq!(view.since_contact.as_millis(), 425);
     }
 }
