@@ -32,6 +32,6 @@ pub use certificate::rejection::{RejectReason, Rejection, Role};
 pub use error::Error;
 pub use handshake::{explain_error, explain_handshake};
 pub use net::nss::disable_nss_modules;
-pub use net::tcp::lookup;
+pub use net::tcp::{lookup, resolve};
 pub use pem::{InvalidPem, Pem, private_key};
 pub use trust_store::TrustStore;

@@ -26,6 +26,8 @@ pub struct Timing {
     pub ping: Duration,
     /// Interval between pings that only keep a connection open. etcd pings its streams about as often.
     pub keepalive: Duration,
+    /// How long an unresponsive peer keeps its reserve connection.
+    pub reserve: Duration,
     /// A snapshot transfer is aborted after this long without progress.
     pub snapshot_stall: Duration,
 }
@@ -46,6 +48,7 @@ impl Timing {
             inactivity: Duration::from_secs(5).max(2 * election),
             ping: election.min(Duration::from_secs(1)),
             keepalive: Duration::from_secs(2),
+            reserve: Duration::from_secs(30).max(4 * election),
             snapshot_stall: Duration::from_secs(60).max(10 * election),
         }
     }

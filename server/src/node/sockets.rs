@@ -33,7 +33,8 @@ impl Sockets {
         let peer = listener::Options {
             max_concurrent_streams: 10_000,
             keepalive_interval: Some(config.raft_read_timeout),
-            keepalive_timeout: config.raft_write_timeout,
+            // Any connection may be a peer's reserve. The peer closes its others sooner.
+            keepalive_timeout: config.raft_write_timeout.max(quorate_consensus::Timing::from_config(config).reserve),
             reuse_port: config.socket_reuse_port,
             // Short, because a leader's append stream never closes by itself.
             drain_timeout: Duration::from_millis(200),

@@ -43,6 +43,18 @@ async fn leader_with_hung_wal_is_replaced_once_commits_need_it() {
     assert_served("hung-leader-disk partial-partition").await;
 }
 
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn paused_member_rejoins_although_certificates_have_expired() {
+    assert_served("expired-certificates pause-leader").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn san_verification_accepts_known_address_while_dns_is_down() {
+    assert_served("tls dns-down idle-drops isolate-leader").await;
+}
+
 /// Runs the trial, and checks the guarantees.
 async fn checked(trial: &str) -> Report {
     let server = Flavour::under_test().etcd().unwrap();

@@ -19,7 +19,8 @@ pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     resolve(host, port, Resolution::Current).await
 }
 
-async fn resolve(host: &str, port: u16, resolution: Resolution) -> io::Result<Vec<SocketAddr>> {
+/// Like [`lookup`], with a choice of what happens while DNS fails.
+pub async fn resolve(host: &str, port: u16, resolution: Resolution) -> io::Result<Vec<SocketAddr>> {
     let mut found = match (host.parse(), resolution) {
         (Ok(ip), _) | (_, Resolution::Fixed(ip)) => return Ok(vec![SocketAddr::new(ip, port)]),
         (_, Resolution::Current) => resolver::SYSTEM.current(host).await,

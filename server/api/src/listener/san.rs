@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use quorate_tls::net::dial::Resolution;
 use quorate_tls::peer::SubjectAltNames;
 
 pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String> {
@@ -21,7 +22,10 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
     // Concurrent, because a certificate that all members share has many names, and each lookup may be slow.
     let mut lookups = FuturesUnordered::new();
     for name in names.dns.iter().filter(|name| !name.starts_with("*.")) {
-        lookups.push(async move { (name, quorate_tls::lookup(name, 0).await) });
+        // The last known addresses let a peer reconnect while DNS is down.
+        for resolution in [Resolution::LastKnown, Resolution::Current] {
+            lookups.push(async move { (name, quorate_tls::resolve(name, 0, resolution).await) });
+        }
     }
     while let Some((name, result)) = lookups.next().await {
         match result {
@@ -35,6 +39,8 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
         Ok(_) => {}
         Err(error) => failures.push(error.to_string()),
     }
+    failures.sort();
+    failures.dedup();
     Err(format!(
         "tls: \"{remote}\" does not match any of DNSNames {:?} (lookup errors: {})",
         names.dns,

@@ -14,6 +14,7 @@ use quorate_tls::net::dial::{self, Dialer, Resolution};
 use tokio::sync::watch;
 
 use super::DEFAULT_PEER_PORT;
+use super::Traffic;
 use super::activity_log::log_unhealthy;
 use super::connections::{Connections, Tracked};
 use super::locate::Origin;
@@ -39,6 +40,8 @@ pub struct Route {
     pub origin: watch::Sender<Option<Origin>>,
     /// The member's address while its DNS record is stale.
     pub source_ip: Mutex<Option<IpAddr>>,
+    /// The traffic that uses the reserve connection.
+    pub on_reserve: Mutex<Vec<Traffic>>,
 }
 
 impl Addresses {

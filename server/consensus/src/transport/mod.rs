@@ -128,6 +128,8 @@ pub enum Traffic {
     Snapshot,
     Forward,
     Insight,
+    /// Replaces connections that have timed out and can't be reopened. Its own timeout is much longer.
+    Reserve,
 }
 
 impl Transport {
@@ -202,6 +204,11 @@ impl Transport {
     }
 
     pub fn channel(&self, target: u64, peer_urls: &[String], traffic: Traffic) -> Result<Channel, Unreachable<C>> {
+        let is_replaced = self.addresses.route(target).on_reserve.lock().contains(&traffic);
+        self.own_channel(target, peer_urls, if is_replaced { Traffic::Reserve } else { traffic })
+    }
+
+    fn own_channel(&self, target: u64, peer_urls: &[String], traffic: Traffic) -> Result<Channel, Unreachable<C>> {
         Ok(match self.channels.lock().entry((target, traffic)) {
             Entry::Occupied(entry) => entry.get().clone(),
             Entry::Vacant(entry) => {
@@ -247,7 +254,7 @@ impl Transport {
         let ping_interval = if traffic == Traffic::Log { self.timing.ping } else { self.timing.keepalive };
         Ok(grpc::endpoint(&address)
             .http2_keep_alive_interval(ping_interval)
-            .keep_alive_timeout(self.timing.inactivity)
+            .keep_alive_timeout(if traffic == Traffic::Reserve { self.timing.reserve } else { self.timing.inactivity })
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20)

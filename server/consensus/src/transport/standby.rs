@@ -18,6 +18,8 @@ use super::probe::probe_within;
 use super::{Traffic, Transport};
 use crate::status::Status;
 
+const TIMED_OUT: &str = "the probe timed out";
+
 impl Transport {
     /// Opens and reopens the connections until Raft stops.
     pub(crate) fn keep_standby_connections(&self, mut status: watch::Receiver<Status>) {
@@ -58,8 +60,22 @@ impl Transport {
                 let remote_peer_id = format!("{target:x}");
                 tracing::info!(remote_peer_id, "established standby connections with remote peer");
             }
+            let is_new = heartbeat.is_ok() && !was_reachable;
             (was_reachable, were_open) = (heartbeat.is_ok(), are_open);
-            if !are_open {
+            let results = [
+                (Traffic::Heartbeat, &heartbeat),
+                (Traffic::Forward, &forward),
+                (Traffic::Log, &log),
+                (Traffic::Snapshot, &log),
+            ];
+            // After a timeout, the connection may only be busy.
+            let closed =
+                results.into_iter().filter(|(_, result)| result.as_ref().is_err_and(|error| error != TIMED_OUT));
+            self.use_reserve(target, route, closed.map(|(traffic, _)| traffic).collect()).await;
+            if is_new {
+                // Only the next probe measures the round trip.
+                sleep(self.timing.heartbeat).await;
+            } else if !are_open {
                 sleep(wakeups::next(self.timing.ping)).await;
             } else if timeout(wakeups::next(self.timing.inactivity), route.connections.closed()).await.is_ok() {
                 // Limits the rate of probes if connections keep closing.
@@ -68,12 +84,19 @@ impl Transport {
         }
     }
 
+    /// Opens the reserve connection, and moves the traffic whose own connection is `closed` to it.
+    async fn use_reserve(&self, target: u64, route: &Route, closed: Vec<Traffic>) {
+        route.on_reserve.lock().retain(|traffic| closed.contains(traffic));
+        let is_open = self.probe_channel(target, Traffic::Reserve).await.is_ok();
+        *route.on_reserve.lock() = if is_open { closed } else { Vec::new() };
+    }
+
     /// Probes the peer, which makes a closed channel reconnect. Returns the round-trip time.
     async fn probe_channel(&self, target: u64, traffic: Traffic) -> Result<Duration, String> {
-        let channel = self.channel(target, &[], traffic).map_err(|error| error.to_string())?;
+        let channel = self.own_channel(target, &[], traffic).map_err(|error| error.to_string())?;
         let started = Instant::now();
         let response = probe_within(self, target, channel, self.timing.inactivity).await;
-        let Err(status) = response.ok_or("the probe timed out")? else { return Ok(started.elapsed()) };
+        let Err(status) = response.ok_or(TIMED_OUT)? else { return Ok(started.elapsed()) };
         // Only transport errors have a source. A rejection may come from another process that has taken the member's
         // former address, and would keep the connection open forever.
         if status.source().is_none() {
