@@ -314,6 +314,8 @@ impl Cluster {
         let quota_mib = if trial.has(Workload::Lists) { 80 } else { 24 };
         let optional = [
             (member.joined.is_some(), "--initial-cluster-state=existing"),
+            // After a restart, each waiting request logs in again. That would starve the other trials.
+            (trial.has(Auth), "--bcrypt-cost=4"),
             (trial.has(Learner), "--max-learners=2"),
             (trial.has(ShortTimeouts), "--heartbeat-interval=50 --election-timeout=500"),
             (trial.has(LongTimeouts), "--heartbeat-interval=500 --election-timeout=5000"),

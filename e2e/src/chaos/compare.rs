@@ -106,7 +106,9 @@ fn allowed_elections(trial: &Trial, etcd: &StageReport) -> u64 {
 
 fn allowance(resource: Resource, etcd: u64) -> u64 {
     match resource {
-        Resource::Exits | Resource::LongComputations => 2 * etcd,
+        // If etcd exits too, the count only shows how quickly a start fails.
+        Resource::Exits if etcd > 0 => u64::MAX,
+        Resource::Exits | Resource::LongComputations => 0,
         Resource::Threads => 2 * etcd + 24,
         Resource::MemoryMib | Resource::DiskMib => 2 * etcd + 128,
         Resource::LogLines => 3 * etcd + 100,

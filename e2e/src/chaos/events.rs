@@ -7,9 +7,10 @@ use rustix::process::Signal;
 
 use super::clients::Clients;
 use super::cluster::{Cluster, FOLLOWER, LEADER};
-use super::trial::Deployment;
 use super::trial::Event::{self, *};
+use super::trial::{Condition, Deployment};
 use crate::Error;
+use crate::binaries::Flavour;
 use crate::wait::{self, Check};
 
 pub const NO_SPACE: &str = "database space exceeded";
@@ -64,7 +65,7 @@ pub async fn begin(event: Event, cluster: &mut Cluster, clients: &Clients) -> Re
         TransferLeadership => cluster.transfer_leadership(FOLLOWER).await?,
         AddMember => cluster.add_voter(size - 1).await?,
         ReplaceLeader => cluster.replace(LEADER).await?,
-        Swap => cluster.swap(cluster.trial.voters() - 1).await?,
+        Swap => swap(cluster).await?,
         Compact => compact(cluster, clients).await?,
         Defragment => command(cluster, "defrag").await?,
         SaveSnapshot => {
@@ -110,6 +111,20 @@ async fn restart_all(cluster: &mut Cluster) -> Result<(), Error> {
     for at in running {
         cluster.kill(at).await?;
         cluster.restart(at).await?;
+    }
+    Ok(())
+}
+
+/// Returns to etcd if the import refuses to begin on a nearly full disk.
+async fn swap(cluster: &mut Cluster) -> Result<(), Error> {
+    let at = cluster.trial.voters() - 1;
+    cluster.swap(at).await?;
+    if cluster.trial.has(Condition::NearlyFullDisks)
+        && let Some(running) = cluster.machines.member_mut(at)
+        && tokio::time::timeout(Duration::from_secs(5), running.process.wait_for_exit()).await.is_ok()
+    {
+        cluster.members[at].binary = Flavour::Upstream.etcd()?;
+        cluster.start(at)?;
     }
     Ok(())
 }

@@ -32,7 +32,9 @@ func (h *history) probes(target string, client *clientv3.Client) []probe {
 	return []probe{
 		{target, "writes", probeInterval, func(ctx context.Context) error { return h.write(ctx, client) }},
 		{target, "reads", probeInterval, func(ctx context.Context) error { return h.read(ctx, client) }},
-		{target, "watch", probeInterval, func(ctx context.Context) error { return await(ctx, &received, h.written.Load()+1) }},
+		{target, "watch", probeInterval, func(ctx context.Context) error {
+			return await(ctx, &received, max(h.written.Load(), h.watched.Load())+1)
+		}},
 	}
 }
 

@@ -77,6 +77,9 @@ func stickWatchers(endpoints []string) {
 	for range 200 {
 		must(0, stream.Send(&pb.WatchRequest{RequestUnion: create}))
 	}
+	for range 200 {
+		retry(func(ctx context.Context) (any, error) { return client.Put(ctx, "unread", randomValue(100)) })
+	}
 }
 
 // checkPorts connects and disconnects, as load balancers do.
