@@ -182,7 +182,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Member, "socket-reuse-address", Bool, "false", REUSE_ADDRESS, "Set SO_REUSEADDR on listeners. Without effect: it is always set."),
     flag(Member, "enable-grpc-gateway", Bool, "true", Used, "Serve the JSON gRPC gateway under /v3/."),
     flag(Member, "raft-read-timeout", Duration, "5s", Used, "Idle time after which a keepalive ping is sent on an inbound peer connection (at least 5s)."),
-    flag(Member, "raft-write-timeout", Duration, "5s", Used, "Time to wait for a keepalive response before closing an inbound peer connection (at least 5s)."),
+    flag(Member, "raft-write-timeout", Duration, "5s", Used, "Time to wait for a keepalive response before closing an inbound peer connection (at least 5s; a running member waits at least 30s)."),
     flag(Member, "feature-gates", Gates, "", Used, "Feature gates to turn on or off, as Name=true,Other=false; AllAlpha and AllBeta stand for all gates of a stage. The gates are:"),
 
     flag(Clustering, "initial-advertise-peer-urls", Urls, "http://localhost:2380", Used, "Peer URLs to advertise to the other members."),

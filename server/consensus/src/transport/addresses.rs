@@ -35,7 +35,7 @@ struct PeerUrls {
 /// How a member is currently reached.
 #[derive(Default)]
 pub struct Route {
-    pub connections: Connections,
+    pub connections: Arc<Connections>,
     /// The sender of the member's last probe.
     pub origin: watch::Sender<Option<Origin>>,
     /// The member's address while its DNS record is stale.

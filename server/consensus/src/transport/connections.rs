@@ -15,11 +15,11 @@ use tokio::sync::Notify;
 pub struct Connections {
     /// Dropping a receiver aborts its connection.
     open: Mutex<Vec<oneshot::Receiver<()>>>,
-    closed: Arc<Notify>,
+    closed: Notify,
 }
 
 impl Connections {
-    pub async fn track<S>(&self, connecting: impl Future<Output = io::Result<S>>) -> io::Result<Tracked<S>> {
+    pub async fn track<S>(self: &Arc<Self>, connecting: impl Future<Output = io::Result<S>>) -> io::Result<Tracked<S>> {
         let (mut registration, receiver) = oneshot::channel();
         self.open.lock().retain_mut(|connection| connection.now_or_never().is_none());
         self.open.lock().push(receiver);
@@ -28,7 +28,7 @@ impl Connections {
             () = registration.cancellation() => Err(aborted()),
             connected = connecting => connected,
         }?;
-        Ok(Tracked { stream, registration, closed: self.closed.clone() })
+        Ok(Tracked { stream, registration, connections: self.clone() })
     }
 
     /// Fails all connections and connection attempts.
@@ -49,7 +49,8 @@ fn aborted() -> io::Error {
 pub struct Tracked<S> {
     stream: S,
     registration: oneshot::Sender<()>,
-    closed: Arc<Notify>,
+    /// Keeps the registration alive if the peer isn't a known member, or stops being one.
+    connections: Arc<Connections>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Tracked<S> {
@@ -71,7 +72,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
 
 impl<S> Drop for Tracked<S> {
     fn drop(&mut self) {
-        self.closed.notify_one();
+        self.connections.closed.notify_one();
     }
 }
 
@@ -85,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn abort_fails_pending_reads_and_connection_attempts() {
-        let (connections, (ours, _theirs)) = (Connections::default(), tokio::io::duplex(1));
+        let (connections, (ours, _theirs)) = (Arc::<Connections>::default(), tokio::io::duplex(1));
         let mut open = connections.track(ready(Ok(ours))).await.unwrap();
         let (read, attempt, ()) =
             futures::join!(open.read_u8(), connections.track::<()>(pending()), async { connections.abort() });
