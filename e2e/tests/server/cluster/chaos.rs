@@ -55,6 +55,19 @@ async fn san_verification_accepts_known_address_while_dns_is_down() {
     assert_served("tls dns-down idle-drops isolate-leader").await;
 }
 
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn isolated_member_of_mixed_cluster_rejoins_although_certificates_have_expired() {
+    assert_served("unfinalized expired-certificates isolate-leader").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn nearly_full_disks_cause_no_repeated_elections_in_mixed_cluster() {
+    let report = checked("unfinalized nearly-full-disks").await;
+    assert!(report.stages.values().all(|stage| stage.elections <= 3), "{report}");
+}
+
 /// Runs the trial, and checks the guarantees.
 async fn checked(trial: &str) -> Report {
     let server = Flavour::under_test().etcd().unwrap();

@@ -154,7 +154,13 @@ impl Peer {
     async fn run(self: Arc<Self>, posts: [queue::Receiver; 3]) {
         tracing::info!(remote_peer_id = hex(self.id), "started remote peer");
         let posts = futures::future::join_all(posts.map(|queue| self.post_all(queue)));
-        let tasks = futures::future::join4(self.read(Stream::Message), self.read(Stream::Append), posts, self.probe());
+        let tasks = futures::future::join5(
+            self.read(Stream::Message),
+            self.read(Stream::Append),
+            posts,
+            self.probe(),
+            self.keep_reserve(),
+        );
         self.stop.run_until_cancelled(tasks).await;
         // After finalization, the native transport reports this metric.
         if self.state.lock().active_since.take().is_some() && !self.local.stop.is_cancelled() {
@@ -171,7 +177,9 @@ impl Peer {
         let (connect_warnings, response_warnings) = (Throttle::default(), Throttle::default());
         loop {
             let mut opened = None;
-            let (error, warnings) = match self.client.connect().await {
+            // An expired certificate prevents new connections. The message stream alone can carry all messages.
+            let reserve = || (stream == Stream::Message).then(|| self.client.take_reserve()).flatten();
+            let (error, warnings) = match self.client.connect().await.or_else(|error| reserve().ok_or(error)) {
                 Ok(mut connection) => {
                     let Err(error) = match self.request_stream(stream, &mut connection).await {
                         Ok(frames) => {
@@ -278,6 +286,15 @@ impl Peer {
             {
                 options.observer.round_trip(self.id, started.elapsed());
             }
+        }
+    }
+
+    async fn keep_reserve(&self) {
+        while let Ok(probe) = Request::get(routes::PROBING_PATH).body(Body::empty()) {
+            if let Err(error) = self.client.probe_reserve(probe).await {
+                tracing::debug!(remote_peer_id = hex(self.id), %error, "failed to probe the reserve connection");
+            }
+            sleep(self.local.options.timing.keepalive).await;
         }
     }
 
