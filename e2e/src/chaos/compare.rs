@@ -63,7 +63,8 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
         found.extend(
             unavailability(control, own).map(|figures| (Symptom::Unavailable(stage), format!("{stage}: {figures}"))),
         );
-        if own.elections > allowed_elections(trial, control) {
+        // Clients learn the term from responses, so an outage hides elections.
+        if etcd.stages.values().all(StageReport::is_served) && own.elections > allowed_elections(trial, control) {
             let figures = format!("{stage}: {} elections; etcd {}", own.elections, control.elections);
             found.insert(Symptom::Elections(stage), figures);
         }
@@ -95,10 +96,6 @@ fn unavailability(etcd: &StageReport, ours: &StageReport) -> Option<String> {
 }
 
 fn allowed_elections(trial: &Trial, etcd: &StageReport) -> u64 {
-    // Clients learn the term from responses.
-    if !etcd.is_served() {
-        return u64::MAX;
-    }
     // Quorate moves leadership away from these disks, by design.
     let disks = [Condition::HungLeaderDisk, Condition::HungFollowerDisk, Condition::NearlyFullDisks];
     3 * etcd.elections + u64::from(disks.into_iter().any(|condition| trial.has(condition)))

@@ -95,7 +95,9 @@ impl Availability {
         let returned = || samples.iter().filter(|sample| span.contains(&sample.returned));
         let successes = returned().filter(|sample| sample.error.is_none()).map(|sample| sample.returned);
         let times: Vec<f64> = [span.start].into_iter().chain(successes).chain([span.end]).collect();
-        let sent = || samples.iter().filter(|sample| span.contains(&sample.sent));
+        // The next stage's event may fail the last requests.
+        let is_cut_off = |sample: &Sample| sample.sent > span.end - 3.0 && sample.returned > span.end;
+        let sent = || samples.iter().filter(|sample| span.contains(&sample.sent) && !is_cut_off(sample));
         let errors: Vec<&String> = sent().filter_map(|sample| sample.error.as_ref()).collect();
         let latest = returned().filter(|sample| sample.sent > span.start).max_by(|a, b| a.sent.total_cmp(&b.sent));
         Self {
