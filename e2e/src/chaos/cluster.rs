@@ -144,6 +144,8 @@ impl Cluster {
         for (word, threads) in [(OneThread, "1"), (EightThreads, "8")] {
             command.envs(self.trial.has(word).then_some(("GOMAXPROCS", threads)));
         }
+        // etcd always takes this risk, and ignores the variable.
+        command.envs(self.trial.has(Condition::DnsStale).then_some(("ETCD_UNSAFE_ADVERTISE_SOURCE_ADDRESS", "true")));
         self.machines.start(at, command)?;
         self.members[at].started = Instant::now();
         self.machines.member(at).map_or(Ok(()), |running| {

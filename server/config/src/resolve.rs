@@ -187,6 +187,7 @@ pub fn resolve(given: &FlagValues, sources: &Sources, notices: &mut Vec<Notice>)
         on_data_loss: if r.text("on-data-loss")? == "stop" { OnDataLoss::Stop } else { OnDataLoss::Replace },
         max_learners,
         force_new_cluster: r.bool("force-new-cluster")?,
+        unsafe_advertise_source_address: r.bool("unsafe-advertise-source-address")?,
         unsafe_no_fsync: r.bool("unsafe-no-fsync")?,
         auto_compaction: sections::auto_compaction(&r)?,
         compaction_batch_limit: read_compaction_batch_limit(&r)?,

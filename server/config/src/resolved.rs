@@ -100,6 +100,8 @@ pub struct Config {
     /// `--force-new-cluster`: makes this member the only one of its cluster, and keeps its data and identity. Default
     /// false.
     pub force_new_cluster: bool,
+    /// `--unsafe-advertise-source-address`: peers may reach this member elsewhere than at its peer URLs. Default false.
+    pub unsafe_advertise_source_address: bool,
     /// `--unsafe-no-fsync`: doesn't fsync the WAL, so a crash of the machine loses data. Default false.
     pub unsafe_no_fsync: bool,
 

@@ -27,7 +27,7 @@ pub struct Options {
     /// Peer URLs for a joining member to probe before it has received a membership. They let it learn that it was
     /// removed in the meantime.
     pub seed_urls: Vec<String>,
-    /// `--initial-advertise-peer-urls`.
+    /// The peer URLs for which peers may dial this process's source address. Usually none.
     pub advertised_urls: Vec<String>,
     /// Connector to the other members.
     pub dial: Dialer,

@@ -37,7 +37,12 @@ pub fn raft_options(
         max_request_bytes: config.max_request_bytes,
         snapshot_dir: config.member_path(),
         seed_urls: data_dir.peers().unwrap_or_default(),
-        advertised_urls: config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+        advertised_urls: config
+            .advertise_peer_urls
+            .iter()
+            .filter(|_| config.unsafe_advertise_source_address)
+            .map(ToString::to_string)
+            .collect(),
         dial,
         observer,
         rules: consensus::ReconfigOptions { strict: config.strict_reconfig_check, max_learners: config.max_learners },

@@ -64,6 +64,7 @@ fn member(config: &Config) -> Settings {
         ("raft-write-timeout", duration(config.raft_write_timeout)),
         ("feature-gates", gates.join(",").into()),
         ("force-new-cluster", config.force_new_cluster.into()),
+        ("unsafe-advertise-source-address", config.unsafe_advertise_source_address.into()),
         ("unsafe-no-fsync", config.unsafe_no_fsync.into()),
     ]
 }

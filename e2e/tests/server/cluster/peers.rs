@@ -36,7 +36,7 @@ async fn every_member_has_metrics_of_all_peers() {
 }
 
 #[tokio::test]
-async fn member_serves_while_its_host_name_resolves_to_another_address() {
+async fn peers_dial_source_address_only_if_member_opts_in() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
     // `127.2` counts as a host name, which libc resolves to 127.0.0.2 without DNS.
     let url = cluster.member(2).peer_url();
@@ -45,6 +45,12 @@ async fn member_serves_while_its_host_name_resolves_to_another_address() {
     let initial_cluster = cluster.initial_cluster().replace(&url, &stale);
     cluster.member(2).flag(format!("--initial-advertise-peer-urls={stale}"));
     (0..3).for_each(|at| cluster.member(at).start(&initial_cluster).unwrap());
+    cluster.member(0).ready().await.unwrap();
+    // By then, it has probed each peer twice.
+    cluster.member(2).running().unwrap().wait_for_log("failed to publish local member").await.unwrap();
+    cluster.member(2).kill().unwrap();
+    cluster.member(2).flag("--unsafe-advertise-source-address");
+    cluster.member(2).start(&initial_cluster).unwrap();
     for at in 0..3 {
         cluster.member(at).ready().await.unwrap();
         cluster.member(at).client().await.unwrap().put("key", "", None).await.unwrap();

@@ -287,6 +287,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Features, "snapshot-catchup-entries", Uint, "5000", Used, "Number of Raft log entries to retain behind a snapshot, so that slow followers can catch up."),
 
     flag(Unsafe, "force-new-cluster", Bool, "false", Used, "Force a single-member cluster from this member's data. For disaster recovery."),
+    flag(Unsafe, "unsafe-advertise-source-address", Bool, "false", Used, "Let peers dial this member's source address while its DNS record is stale. A copy of the member can then cause split brain."),
     flag(Unsafe, "unsafe-no-fsync", Bool, "false", Used, "Disable WAL fsync. A crash can lose acknowledged writes."),
 
     flag(Meta, "config-file", Text, "", Used, "YAML or JSON file to read instead of all other flags and variables."),

@@ -3,8 +3,8 @@
 //! A probe names the process that sent it. If no process of that member responds at its peer URLs, their host names
 //! resolve to the probe's source address instead. TLS still verifies the names.
 //!
-//! The sender may be running on a copy of the member's data directory. So it must advertise the peer URL, and a process
-//! that responds at the URL always takes precedence. Replacement requests are verified without this fallback.
+//! The sender may be running on a copy of the member's data directory, which nothing can rule out. So it must opt in,
+//! and a process that responds at the URL takes precedence. Replacement requests are verified without this fallback.
 
 use std::net::IpAddr;
 
@@ -17,7 +17,7 @@ use super::Transport;
 use super::addresses::Route;
 use crate::headers::PROCESS_HEADER;
 
-/// The sender's `--initial-advertise-peer-urls`.
+/// The sender's `--initial-advertise-peer-urls`, if it has `--unsafe-advertise-source-address`.
 const ADVERTISED_HEADER: &str = "x-quorate-advertised";
 
 /// The sender of a probe.
