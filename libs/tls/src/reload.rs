@@ -13,8 +13,6 @@ use super::Error;
 
 /// Delay before a failed load is retried, if the files haven't changed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long handshakes wait for a slow disk before they use the last value.
-const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Inode, size and modification time of a file. They show whether it was replaced or rewritten.
 type FileStamp = Option<(u64, u64, i64, i64)>;
@@ -25,8 +23,6 @@ pub struct Reloading<T> {
     value: Mutex<Arc<T>>,
     /// Locked during a check, so that a hung disk holds only one thread.
     last: Arc<tokio::sync::Mutex<LastLoad>>,
-    /// The start of the running check.
-    checking_since: Mutex<Option<Instant>>,
 }
 
 struct LastLoad {
@@ -44,22 +40,16 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         let last_stamps = stamps(&files);
         let last = Arc::new(tokio::sync::Mutex::new(LastLoad { last_stamps, failed_at: None }));
         let value = Mutex::new(Arc::new(load()?));
-        Ok(Arc::new(Self { files, load: Box::new(load), value, last, checking_since: Mutex::default() }))
+        Ok(Arc::new(Self { files, load: Box::new(load), value, last }))
     }
 
-    /// Reloads the value if the files changed. If loading fails or hangs, returns the last good value.
+    /// Reloads the value if the files changed. If loading fails, returns the last good value.
+    ///
+    /// Waits for a slow disk, because the files may revoke a certificate.
     pub async fn current(self: &Arc<Self>) -> Arc<T> {
-        let elapsed = self.checking_since.lock().map_or(Duration::ZERO, |since| since.elapsed());
-        let check = async {
-            let (mut last, this) = (self.last.clone().lock_owned().await, self.clone());
-            *self.checking_since.lock() = Some(Instant::now());
-            tokio::task::spawn_blocking(move || {
-                this.check(&mut last);
-                *this.checking_since.lock() = None;
-            })
-            .await
-        };
-        let _ = tokio::time::timeout(CHECK_TIMEOUT.saturating_sub(elapsed), check).await;
+        let (mut last, this) = (self.last.clone().lock_owned().await, self.clone());
+        // Fails only during the runtime's shutdown.
+        let _ = tokio::task::spawn_blocking(move || this.check(&mut last)).await;
         self.value.lock().clone()
     }
 
@@ -158,15 +148,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hung_load_leaves_last_value_in_use() {
+    async fn slow_load_delays_handshake_but_not_runtime() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (values, receiver) = std::sync::mpsc::sync_channel(1);
         let receiver = Mutex::new(receiver);
         values.send(1).unwrap();
         let loaded = Reloading::new(vec![file.path().to_owned()], move || Ok(receiver.lock().recv().unwrap())).unwrap();
         fs::write(&file, "changed").unwrap();
-        assert_eq!((*loaded.current().await, *loaded.current().await), (1, 1));
+        assert!(tokio::time::timeout(Duration::from_secs(1), loaded.current()).await.is_err());
         values.send(2).unwrap();
-        while *loaded.current().await != 2 {}
+        assert_eq!(*loaded.current().await, 2);
     }
 }

@@ -224,8 +224,7 @@ impl<H: Host> Recovery<'_, H> {
         let own = members.iter().filter(|member| member.id == identity.member_id);
         let mut at = Vec::new();
         for url in bootstrap::parse_urls(own.flat_map(|member| &member.peer_urls)) {
-            // A name that takes longer to resolve couldn't be probed either.
-            if tokio::time::timeout(self.timing().connect, self.host.listens_at(&url)).await == Ok(false) {
+            if !self.host.listens_at(&url).await {
                 at.push(url.to_string());
             }
         }

@@ -1,4 +1,4 @@
-//! Host name lookups. A lookup blocks a thread and can't be cancelled, so callers share one per name, and its result
+//! Host name lookups. A lookup blocks a thread and can't be cancelled, so callers share them, and a result
 //! is kept even if they have all stopped waiting.
 
 use std::collections::BTreeMap;
@@ -13,6 +13,8 @@ use tokio::sync::watch;
 const REUSE_PERIOD: Duration = Duration::from_millis(250);
 /// How long a lookup may take before [`Resolver::last_known`] returns the previous addresses.
 const SLOW_LOOKUP: Duration = Duration::from_millis(50);
+/// While no address is known, a second lookup may begin after this. libc repeats a lost query only after 5 s.
+const SECOND_LOOKUP_DELAY: Duration = Duration::from_millis(500);
 /// At this many names, those without a running lookup are forgotten.
 const MAX_NAMES: usize = 1024;
 
@@ -32,6 +34,8 @@ struct Name {
     addresses: Vec<SocketAddr>,
     /// Why the last lookup failed.
     error: Option<String>,
+    /// At most two.
+    threads: u8,
     running_since: Option<Instant>,
     finished: Option<Instant>,
 }
@@ -80,7 +84,10 @@ impl Resolver {
         }
         let name = names.entry(host.to_owned()).or_default();
         if name.borrow().is_due(max_age) {
-            name.send_modify(|name| name.running_since = Some(Instant::now()));
+            name.send_modify(|name| {
+                name.threads += 1;
+                name.running_since.get_or_insert_with(Instant::now);
+            });
             let (query, host, shared) = (self.query, host.to_owned(), name.clone());
             // The runtime's shutdown would wait for a thread of its blocking pool.
             let spawned = std::thread::Builder::new().name("dns".to_owned()).spawn(move || {
@@ -97,11 +104,16 @@ impl Resolver {
 
 impl Name {
     fn is_due(&self, max_age: Duration) -> bool {
-        self.running_since.is_none() && self.finished.is_none_or(|at| at.elapsed() >= max_age)
+        self.threads < 2
+            && match self.running_since {
+                Some(since) => self.addresses.is_empty() && since.elapsed() >= SECOND_LOOKUP_DELAY,
+                None => self.finished.is_none_or(|at| at.elapsed() >= max_age),
+            }
     }
 
     fn finish(&mut self, result: io::Result<Vec<SocketAddr>>) {
         (self.running_since, self.finished) = (None, Some(Instant::now()));
+        self.threads -= 1;
         self.error = result.as_ref().err().map(ToString::to_string);
         if self.error.as_deref().is_none_or(is_unknown_host) {
             self.addresses = result.unwrap_or_default();
@@ -165,5 +177,12 @@ mod tests {
         resolver.query = |_| Err(io::Error::other("Name or service not known"));
         assert!(resolver.current("a").await.is_err());
         assert!(resolver.last_known("a").await.is_err());
+    }
+
+    #[test]
+    fn lost_first_query_is_repeated_once() {
+        let late = || Name { threads: 1, running_since: Some(Instant::now() - SECOND_LOOKUP_DELAY), ..Name::default() };
+        let names = [late(), Name { threads: 2, ..late() }, Name { addresses: addresses(1), ..late() }];
+        assert_eq!(names.map(|name| name.is_due(Duration::ZERO)), [true, false, false]);
     }
 }

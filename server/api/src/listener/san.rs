@@ -3,11 +3,16 @@
 //! A certificate without SANs matches any address. Otherwise an IP SAN must equal the address, or a DNS SAN must
 //! resolve to it or match its reverse DNS name.
 
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_tls::net::dial::Resolution;
 use quorate_tls::peer::SubjectAltNames;
+
+/// After this, a peer is checked against the last known addresses, so that it can reconnect while DNS is down.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String> {
     let remote = remote.to_canonical();
@@ -22,10 +27,7 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
     // Concurrent, because a certificate that all members share has many names, and each lookup may be slow.
     let mut lookups = FuturesUnordered::new();
     for name in names.dns.iter().filter(|name| !name.starts_with("*.")) {
-        // The last known addresses let a peer reconnect while DNS is down.
-        for resolution in [Resolution::LastKnown, Resolution::Current] {
-            lookups.push(async move { (name, quorate_tls::resolve(name, 0, resolution).await) });
-        }
+        lookups.push(async move { (name, resolve(name).await) });
     }
     while let Some((name, result)) = lookups.next().await {
         match result {
@@ -39,13 +41,18 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
         Ok(_) => {}
         Err(error) => failures.push(error.to_string()),
     }
-    failures.sort();
-    failures.dedup();
     Err(format!(
         "tls: \"{remote}\" does not match any of DNSNames {:?} (lookup errors: {})",
         names.dns,
         failures.join("; ")
     ))
+}
+
+async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+    match tokio::time::timeout(LOOKUP_TIMEOUT, quorate_tls::lookup(name, 0)).await {
+        Ok(Ok(found)) => Ok(found),
+        Ok(Err(_)) | Err(_) => quorate_tls::resolve(name, 0, Resolution::LastKnown).await,
+    }
 }
 
 /// Returns true if a reverse DNS name matches a DNS SAN. As in etcd, a wildcard matches any number of labels here.
