@@ -62,7 +62,7 @@ pub use start::{Startup, start};
 pub use status::Status;
 pub use timing::Timing;
 pub use transport::NO_MEMBER;
-pub use transport::probe::{is_already_running, probe_response};
+pub use transport::probe::is_already_running;
 pub use transport::rejoin::{CommittedLost, ReplacementClient, ReplacementError};
 pub use transport::rpc::LeaseOp;
 pub use transport::wire::MAX_MESSAGE_BYTES;

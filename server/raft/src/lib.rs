@@ -237,7 +237,7 @@ impl Raft {
         self.actions.push(Action::Send(Message { term: 0, entries, ..self.message(request, self.leader()) }));
     }
 
-    fn voters(&self) -> BTreeSet<u64> {
+    pub fn voters(&self) -> BTreeSet<u64> {
         self.members.iter().filter_map(|(&id, is_voter)| is_voter.then_some(id)).collect()
     }
 }

@@ -37,6 +37,21 @@ async fn leader_without_quorum_is_replaced_in_partial_partition() {
     put_to(&cluster, cut_off[0]).await;
 }
 
+/// No successor could win, because the leader's vote needs an fsync.
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn leader_with_stalled_wal_stays_while_follower_is_down() {
+    let mut cluster = start_machines(3).await;
+    let leader = cluster.leader().await.unwrap().unwrap();
+    cluster.kill((leader + 1) % 3).await.unwrap();
+    cluster.member(leader).unwrap().disk.delay(WAIT_TIMEOUT);
+    let mut client = connect(&cluster.endpoints()[leader..=leader]).await.unwrap();
+    for _ in 0..8 {
+        assert!(tokio::time::timeout(Duration::from_secs(1), client.put("key", "", None)).await.is_err());
+        client.get("key", None).await.unwrap();
+    }
+}
+
 async fn start_machines(size: usize) -> Machines {
     let mut machines = Machines::prepare(Flavour::under_test(), size, &[]).await.unwrap();
     (0..size).try_for_each(|at| machines.launch(at)).unwrap();

@@ -48,10 +48,8 @@ impl Service {
 impl Presence for Service {
     async fn probe(&self, request: Request<peer::ProbeRequest>) -> Result<Response<peer::ProbeResponse>, Status> {
         let from = self.admit(request.metadata())?;
-        if let Some(source) = request.extensions().get::<Remote>().and_then(|remote| remote.address) {
-            PeerHandler(&self.raft).record_probe(from, source.ip(), request.metadata());
-        }
-        Ok(quorate_consensus::probe_response())
+        let source = request.extensions().get::<Remote>().and_then(|remote| remote.address);
+        Ok(PeerHandler(&self.raft).probe(from, source.map(|source| source.ip()), request.metadata()))
     }
 }
 

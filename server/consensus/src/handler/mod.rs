@@ -72,9 +72,18 @@ impl<'a> PeerHandler<'a> {
         }
     }
 
-    /// Records the source address of a member's probe.
-    pub fn record_probe(self, from: u64, ip: IpAddr, headers: &tonic::metadata::MetadataMap) {
-        self.0.local().transport.on_probe(from, ip, headers);
+    /// Responds to a member's probe, and records its source address.
+    pub fn probe(
+        self,
+        from: u64,
+        ip: Option<IpAddr>,
+        headers: &tonic::metadata::MetadataMap,
+    ) -> tonic::Response<peer::ProbeResponse> {
+        let transport = &self.0.local().transport;
+        if let Some(ip) = ip {
+            transport.on_probe(from, ip, headers);
+        }
+        crate::transport::probe::probe_response(transport)
     }
 
     /// Decodes a vote or pre-vote request, and records the sender's last log position.

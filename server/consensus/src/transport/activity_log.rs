@@ -82,6 +82,10 @@ impl ActivityLog {
         }
     }
 
+    pub fn active_peers(&self) -> Vec<u64> {
+        self.last_contact.lock().keys().copied().collect()
+    }
+
     /// Forgets removed members.
     pub fn retain(&self, is_member: impl Fn(&u64) -> bool) {
         for (peer, _) in self.last_contact.lock().extract_if(|peer, _| !is_member(peer)) {

@@ -20,18 +20,33 @@ use crate::timing::Timing;
 /// Set on the probe response of a member that can apply policy entries.
 const POLICY_HEADER: &str = "x-quorate-policy";
 
+/// Lists the peers that the responding member is in contact with.
+const ACTIVE_PEER_HEADER: &str = "x-quorate-active-peer";
+
 /// Returns this member's response to a probe.
-pub fn probe_response() -> Response<ProbeResponse> {
+pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     let mut response = Response::new(ProbeResponse {});
     response.metadata_mut().insert(POLICY_HEADER, 1_u32.into());
+    for peer in transport.activity_log().active_peers() {
+        response.metadata_mut().append(ACTIVE_PEER_HEADER, peer.into());
+    }
     response
+}
+
+/// Returns the peers that another member is in contact with. Earlier releases report none.
+pub async fn active_peers(transport: &Transport, target: u64) -> Option<Vec<u64>> {
+    let response = request_probe(transport, target).await?.ok()?;
+    response.metadata().get_all(ACTIVE_PEER_HEADER).iter().map(|id| id.to_str().ok()?.parse().ok()).collect()
+}
+
+async fn request_probe(transport: &Transport, target: u64) -> Option<Result<Response<ProbeResponse>, Status>> {
+    let mut client = PresenceClient::new(transport.channel(target, &[], Traffic::Heartbeat).ok()?);
+    timeout(transport.timing().fetch, client.probe(transport.request(target, ProbeRequest {}))).await.ok()
 }
 
 /// Returns whether another member can apply policy entries. `None` if it is unreachable.
 pub async fn supports_policy(transport: &Transport, target: u64) -> Option<bool> {
-    let mut client = PresenceClient::new(transport.channel(target, &[], Traffic::Heartbeat).ok()?);
-    let probe = client.probe(transport.request(target, ProbeRequest {}));
-    match timeout(transport.timing().fetch, probe).await.ok()? {
+    match request_probe(transport, target).await? {
         Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
         // A broken connection can be `Internal` too.
         Err(status) if std::error::Error::source(&status).is_some() => None,

@@ -107,13 +107,13 @@ impl Driver {
 
     /// A leader whose WAL has stalled commits only while it reaches a quorum of other members.
     fn tick_wal_stall(&mut self) -> bool {
-        // With most disks full, a successor might not get its votes.
-        if !self.raft.is_leader() || self.handle.refuses_growth() {
+        let voters = || self.raft.active_followers().filter(|(_, progress)| progress.is_voter);
+        // A successor needs a quorum without this member's vote, and with most disks full might not get one.
+        if 2 * voters().count() <= self.raft.voters().len() || self.handle.refuses_growth() {
             self.wal_lag = WalLag::default();
             return false;
         }
-        let voters = self.raft.active_followers().filter(|(_, progress)| progress.is_voter);
-        let matched = voters.map(|(_, progress)| progress.matched).max().unwrap_or_default();
+        let matched = voters().map(|(_, progress)| progress.matched).max().unwrap_or_default();
         let ticks = self.wal_lag.tick(self.raft.log().last().index, self.storage.wal.durable_index(), matched);
         let options = self.startup.options();
         options.heartbeat * ticks > options.election * WAL_LAG_TIMEOUTS

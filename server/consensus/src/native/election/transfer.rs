@@ -17,6 +17,7 @@ use crate::adapter::Adapter;
 use crate::engine::handle::Handle;
 use crate::error::Error;
 use crate::local::Local;
+use crate::membership::rules::is_quorum;
 use crate::transport::probe;
 use crate::types::{self, LogId, Vote};
 
@@ -115,6 +116,13 @@ impl Transfers {
         detector.check(self.local.wal.durable_index().max(self.raft.committed()), matched).then_some(successor)
     }
 
+    /// Returns whether the member can win without this leader's vote, which needs an fsync.
+    async fn has_quorum_without_leader(&self, member: u64) -> bool {
+        let peers = probe::active_peers(&self.local.transport, member).await.unwrap_or_default();
+        let voters = peers.into_iter().filter(|id| *id != self.local.identity.member_id).chain([member]).collect();
+        is_quorum(&voters, self.raft.membership().membership().get_joint_config())
+    }
+
     fn successor_among(&self, is_eligible: impl Fn(u64) -> bool) -> Option<u64> {
         let (matched, members, preference) = (self.raft.matched()?, self.raft.membership(), self.current_preference());
         let others = matched.into_iter().filter(|(id, _)| *id != self.local.identity.member_id && is_eligible(*id));
@@ -191,7 +199,9 @@ pub fn seek_better_leader(transfers: &Arc<Transfers>, handle: &Handle, election:
             let Some((transfers, handle)) = transfers.upgrade().zip(handle.upgrade().map(Handle)) else { return };
             if let Some(target) = transfers.successor_after_stall(&mut detector) {
                 transfer_to(&handle, target, "a working store").await;
-            } else if let Some(target) = transfers.successor_after_wal_stall(&mut wal_detector) {
+            } else if let Some(target) = transfers.successor_after_wal_stall(&mut wal_detector)
+                && transfers.has_quorum_without_leader(target).await
+            {
                 transfer_to(&handle, target, "a working WAL").await;
             } else if let Some(target) = transfers.preferred_leader(&handle) {
                 transfer_to(&handle, target, "a higher priority").await;
