@@ -1,10 +1,12 @@
 //! The members of a trial, deployed as it says.
 
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
+use super::guarantees;
 use super::trial::Deployment::*;
 use super::trial::{Condition, Event, Trial, Workload};
 use crate::Error;
@@ -56,6 +58,7 @@ pub struct Member {
     pub joined: Option<String>,
     /// How often the member exited by itself.
     pub exits: u64,
+    pub crash: Option<ExitStatus>,
     started: Instant,
 }
 
@@ -80,6 +83,7 @@ impl Cluster {
                 is_excluded: false,
                 joined: None,
                 exits: 0,
+                crash: None,
                 started: Instant::now(),
             });
         }
@@ -177,9 +181,15 @@ impl Cluster {
     }
 
     pub fn signal(&mut self, at: usize, signal: Signal) -> Result<(), Error> {
-        let Some(running) = self.machines.member_mut(at) else { return Ok(()) };
         // After an exit has been seen, the ID may belong to another process.
-        if running.process.try_wait()?.is_none() { running.process.signal(signal) } else { Ok(()) }
+        let has_exited = self.has_exited(at)?;
+        self.machines.member(at).filter(|_| !has_exited).map_or(Ok(()), |running| running.process.signal(signal))
+    }
+
+    fn has_exited(&mut self, at: usize) -> Result<bool, Error> {
+        let status = self.machines.member_mut(at).map_or(Ok(None), |running| running.process.try_wait())?;
+        self.members[at].crash = self.members[at].crash.or(status.filter(|&status| guarantees::is_crash(status)));
+        Ok(status.is_some())
     }
 
     /// Restarts a member with the server under test.
@@ -192,8 +202,7 @@ impl Cluster {
     /// Restarts the members that have exited, as systemd or the kubelet would.
     pub fn supervise(&mut self) -> Result<(), Error> {
         for at in 0..self.members.len() {
-            let Some(running) = self.machines.member_mut(at) else { continue };
-            if running.process.try_wait()?.is_some() && self.members[at].started.elapsed() > RESTART_INTERVAL {
+            if self.has_exited(at)? && self.members[at].started.elapsed() > RESTART_INTERVAL {
                 self.members[at].exits += 1;
                 self.start(at)?;
             }

@@ -53,7 +53,8 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     let mut found = Differences::new();
     found.extend(ours.violations.first().map(|violation| (Symptom::Violation, violation.clone())));
     for (&stage, failure) in &ours.failures {
-        if etcd.failures.is_empty() {
+        // Without these stages, the guarantees are unchecked.
+        if etcd.failures.is_empty() || matches!(stage, Stage::SetUp | Stage::Checks) {
             found.insert(Symptom::FailedCommand(stage), format!("{stage}: {failure}"));
         }
     }
@@ -114,8 +115,9 @@ fn allowance(resource: Resource, etcd: u64) -> u64 {
 
 fn wrong_metric(etcd: &Report, ours: &Report, name: &'static str, factor: f64) -> Option<(Symptom, String)> {
     ours.metrics.iter().find_map(|(at, metrics)| {
-        let (own, control) = (sum(metrics, name), sum(etcd.metrics.get(at)?, name));
-        let is_wrong = control > 0.0 && (own == 0.0 || own > control * factor || control > own * factor);
+        let (own, control) =
+            (sum(metrics, name), sum(etcd.metrics.get(at).filter(|metrics| !metrics.is_empty())?, name));
+        let is_wrong = control > 0.0 && own == 0.0 || own > control.max(1.0) * factor || control > own * factor;
         is_wrong.then(|| (Symptom::Metric(name), format!("{name} of m{at} is {own}; etcd {control}")))
     })
 }

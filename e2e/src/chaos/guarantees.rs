@@ -1,6 +1,8 @@
 //! Checks what must hold under any fault.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 
 use super::clients::{Delivery, Results};
 use super::cluster::Cluster;
@@ -34,8 +36,14 @@ pub async fn differing_hashes(cluster: &mut Cluster, revision: i64) -> Result<Op
 }
 
 /// Returns the first failed assertion in a member's log.
-pub fn panic(log: &str) -> Option<String> {
-    Some(log[log.find("panicked at")?..].lines().take(2).collect::<Vec<_>>().join(" "))
+pub fn panic(log: &str) -> Option<&str> {
+    log.lines().find(|line| line.contains(r#""msg":"panicked""#) || line.contains("panicked at"))
+}
+
+/// Returns whether a member has panicked or crashed. etcd's panics, which it also uses for full disks, exit with 2.
+pub fn is_crash(status: ExitStatus) -> bool {
+    status.code() == Some(101)
+        || status.signal().is_some_and(|signal| ![libc::SIGKILL, libc::SIGTERM, libc::SIGINT].contains(&signal))
 }
 
 #[cfg(test)]
@@ -54,5 +62,12 @@ mod tests {
         for skipped_repeated_or_changed in [delivery(0, 5, "b"), delivery(5, 5, "b"), delivery(2, 5, "c")] {
             assert!(merged(skipped_repeated_or_changed).is_err());
         }
+    }
+
+    #[test]
+    fn crashes_are_found_in_log_and_exit_status() {
+        assert!(panic(r#"{"level":"fatal","msg":"panicked","reason":"a member votes once"}"#).is_some());
+        let statuses = [101 << 8, libc::SIGSEGV, libc::SIGTERM, 1 << 8].map(ExitStatus::from_raw);
+        assert_eq!(statuses.map(is_crash), [true, true, false, false]);
     }
 }

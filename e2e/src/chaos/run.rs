@@ -32,6 +32,7 @@ pub async fn run(trial: &Trial, server: &Path, timeout: Duration) -> Result<Repo
     }
     for (at, log) in logs(&cluster).enumerate() {
         report.violations.extend(guarantees::panic(&log).map(|panic| format!("m{at} {panic}")));
+        report.violations.extend(cluster.members[at].crash.map(|status| format!("m{at} crashed: {status}")));
         report.logs.insert(format!("m{at}.log"), log);
     }
     Ok(report)
@@ -161,7 +162,7 @@ impl Run<'_> {
     async fn check(self) {
         let Self { cluster, report, clients, stages } = self;
         for at in cluster.measured() {
-            report.metrics.extend(cluster.metrics(at).await.map(|metrics| (at, metrics)));
+            report.metrics.insert(at, cluster.metrics(at).await.unwrap_or_default());
         }
         let connected = OffsetDateTime::now_utc() - Duration::from_secs_f64(clients.now());
         let (mut results, mut failure) = clients.finish().await;

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	cryptorand "crypto/rand"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -13,6 +15,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 )
@@ -44,23 +47,35 @@ func lists(client *clientv3.Client) probe {
 	for numbers := rand.Perm(keys); len(numbers) > 0; numbers = numbers[txnKeys:] {
 		var puts []clientv3.Op
 		for _, number := range numbers[:txnKeys] {
-			puts = append(puts, clientv3.OpPut(key(number), randomValue(4000)))
+			puts = append(puts, clientv3.OpPut(key(number), key(number)+randomValue(4000)))
 		}
 		retry(func(ctx context.Context) (any, error) { return client.Txn(ctx).Then(puts...).Commit() })
 	}
-	var pages atomic.Int64
+	var pages, revision atomic.Int64
 	return probe{"all", "lists", time.Second, func(ctx context.Context) error {
 		first := int(pages.Add(1)) * pageKeys % keys
-		page, err := client.Get(ctx, key(first), clientv3.WithRange("pods0"), clientv3.WithLimit(pageKeys))
+		if first == 0 {
+			revision.Store(0)
+		}
+		read := func() (*clientv3.GetResponse, error) {
+			at := clientv3.WithRev(revision.Load())
+			return client.Get(ctx, key(first), clientv3.WithRange("pods0"), clientv3.WithLimit(pageKeys), at)
+		}
+		page, err := read()
+		if errors.Is(err, rpctypes.ErrCompacted) {
+			revision.Store(0)
+			page, err = read()
+		}
 		if err != nil {
 			return err
 		}
+		revision.CompareAndSwap(0, page.Header.Revision)
 		if len(page.Kvs) != pageKeys || page.Count != int64(keys-first) || page.More != (first+pageKeys < keys) {
 			violation("the page from %s has %d of %d keys, and more=%t", key(first), len(page.Kvs), page.Count, page.More)
 		}
 		for at, kv := range page.Kvs {
-			if string(kv.Key) != key(first+at) {
-				violation("a page has %s in place of %s", kv.Key, key(first+at))
+			if string(kv.Key) != key(first+at) || !bytes.HasPrefix(kv.Value, kv.Key) {
+				violation("a page has %s=%.9q in place of %s", kv.Key, kv.Value, key(first+at))
 				break
 			}
 		}
