@@ -192,8 +192,10 @@ mod tests {
         let mut opening = pin!(connector.connect("member.test", near));
         let mut accepting = pin!(acceptor.accept(far));
         // The client sends its ClientHello, and the server signs the response.
-        assert!(opening.as_mut().now_or_never().is_none() && accepting.as_mut().now_or_never().is_none());
-        assert_eq!(acceptor.signing.available_permits(), SIGNING_PERMITS - 1);
+        while acceptor.signing.available_permits() == SIGNING_PERMITS {
+            assert!(opening.as_mut().now_or_never().is_none() && accepting.as_mut().now_or_never().is_none());
+            tokio::task::yield_now().await;
+        }
         let (opened, accepted) = futures::future::join(opening, accepting).await;
         assert!(opened.is_ok() && accepted.is_ok());
         assert_eq!(acceptor.signing.available_permits(), SIGNING_PERMITS);

@@ -46,8 +46,8 @@ async fn peers_dial_source_address_only_if_member_opts_in() {
     cluster.member(2).flag(format!("--initial-advertise-peer-urls={stale}"));
     (0..3).for_each(|at| cluster.member(at).start(&initial_cluster).unwrap());
     cluster.member(0).ready().await.unwrap();
-    // By then, it has probed each peer twice.
-    cluster.member(2).running().unwrap().wait_for_log("failed to publish local member").await.unwrap();
+    let served = async { cluster.member(2).client().await.ok()?.put("key", "", None).await.ok() };
+    assert!(served.await.is_none());
     cluster.member(2).kill().unwrap();
     cluster.member(2).flag("--unsafe-advertise-source-address");
     cluster.member(2).start(&initial_cluster).unwrap();
