@@ -324,7 +324,7 @@ impl Server {
     async fn serve(self, mut stream: Box<dyn Io>, mut extensions: Extensions) {
         let Self { options, service, meter, remote, diverts, stop } = self;
         if diverts {
-            let Some(Some(requested)) = stop.run_until_cancelled(divert::wait_for_request(stream)).await else {
+            let Some(requested) = divert::wait_for_request(stream, &stop).await else {
                 return;
             };
             stream = requested;
