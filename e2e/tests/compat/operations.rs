@@ -97,3 +97,19 @@ async fn tcp_health_checks_on_tls_ports_log_no_warning() {
     let log = fs::read_to_string(member.log_file()).unwrap();
     assert!(!log.contains("rejected connection"), "{log}");
 }
+
+#[tokio::test]
+async fn defragmentation_does_not_wait_for_pauses_of_compaction() {
+    // The pause that has already begun isn't skipped, so the second compaction stays unfinished.
+    for (pause, is_freed) in [("500ms", true), ("1h", false)] {
+        let builder = Cluster::builder(Flavour::Quorate, 1).flag("--compaction-batch-limit=1");
+        let cluster = builder.flag(format!("--compaction-sleep-interval={pause}")).start().await.unwrap();
+        let mut client = cluster.client().await.unwrap();
+        for _ in 0..100 {
+            client.put("k", vec![0; 10_000], None).await.unwrap();
+        }
+        client.compact(101, None).await.unwrap();
+        tokio::time::timeout(WAIT_TIMEOUT / 2, client.defragment()).await.unwrap().unwrap();
+        assert!(!is_freed || client.status().await.unwrap().db_size() < 200_000);
+    }
+}

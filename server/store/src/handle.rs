@@ -308,6 +308,16 @@ impl Store {
         }
     }
 
+    /// Makes the compactor skip its pauses, and waits until the last compaction has finished or failed.
+    pub async fn hurry_compaction(&self) {
+        let (revision, mut failed) = (self.compact_revision(), self.shared.failed_compaction.subscribe());
+        tokio::select! {
+            biased;
+            _ = self.wait_compaction(revision) => {}
+            _ = failed.wait_for(|failed| *failed >= revision) => {}
+        }
+    }
+
     /// Returns the tracker of corruption in this store's files.
     pub fn corruption(&self) -> &CorruptionTracker {
         &self.shared.options.corruption

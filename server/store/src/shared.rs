@@ -67,6 +67,8 @@ pub(super) struct Shared {
     pub checksums: Mutex<Checksums>,
     /// Copy of [`State::finished`] for callers that wait for a compaction.
     pub finished: watch::Sender<i64>,
+    /// The compact revision at the compactor's last failure. The compactor doesn't pause while this has receivers.
+    pub failed_compaction: watch::Sender<i64>,
     pub options: Options,
     pub rules: Mutex<Rules>,
     pub awaited: Awaited,
@@ -93,6 +95,7 @@ impl Shared {
             compaction_hashes: Mutex::default(),
             checksums: Mutex::new(checksums),
             finished: watch::Sender::new(state.finished),
+            failed_compaction: watch::Sender::new(i64::MIN),
             state: RwLock::new(state),
             is_contended: AtomicBool::new(false),
             writing: Mutex::default(),

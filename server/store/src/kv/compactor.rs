@@ -60,6 +60,7 @@ impl CompactionLoop {
             // The next compaction or restart retries the removal.
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
             self.shared.options.corruption.report(&error);
+            self.shared.failed_compaction.send_replace(self.shared.read().compacted);
             NextStep::Wait
         })
     }
@@ -74,6 +75,10 @@ impl CompactionLoop {
         };
         if !job.step(&self.shared)? {
             self.running = Some((job, started));
+            let is_hurried = self.shared.failed_compaction.receiver_count() > 0;
+            if is_hurried {
+                return Ok(NextStep::Pause(Duration::ZERO));
+            }
             // `compaction_pause` applies per batch of rows, and a batch takes several steps. Sleep for a share of it
             // after every step. Otherwise this thread would reacquire the store's locks at once and starve clients.
             let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);

@@ -16,15 +16,18 @@ use quorate_proto::served::etcdserverpb::maintenance_server::Maintenance;
 use quorate_store::apply;
 use quorate_store::auth::Caller;
 use quorate_telemetry::metrics::Metrics;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::auth::Credentials;
 use super::health::HealthState;
 use super::member::Member;
+use crate::admin::{Alarm, Probe};
 use crate::status;
 
-/// How long a defragmentation waits for this member to catch up. `etcdctl` times out after five seconds.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a defragmentation waits for a preceding compaction. `etcdctl` times out after five seconds.
+const COMPACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub struct Service {
@@ -32,11 +35,13 @@ pub struct Service {
     /// Health state to set to `NOT_SERVING` during defragmentation. `None` unless `StopGRPCServiceOnDefrag` is enabled.
     serving: Option<HealthState>,
     metrics: Arc<Metrics>,
+    /// When the last successful defragmentation started. Locked while one runs.
+    last_defragmentation: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Service {
     pub fn new(member: Member, serving: Option<HealthState>, metrics: Arc<Metrics>) -> Self {
-        Self { member, serving, metrics }
+        Self { member, serving, metrics, last_defragmentation: Arc::default() }
     }
 
     /// Returns the message of a request if the caller is an administrator.
@@ -55,20 +60,39 @@ impl Service {
 
     /// Scripts defragment right after a compaction, and expect its space back. This member may not have applied that
     /// compaction yet, and removes its rows in the background.
-    async fn defragment_after_compaction(self) -> Result<(), Status> {
+    async fn wait_for_compaction(&self) {
         let (raft, store) = (self.member.raft(), self.member.store());
+        let deadline = Instant::now() + COMPACTION_TIMEOUT;
         if raft.leader() != 0 {
             // Best effort, because a member without a quorum can be defragmented too.
-            let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, raft.read_barrier()).await;
+            let _ = timeout_at(deadline, raft.read_barrier()).await;
         }
         // On a full disk, the compaction may never finish. If it does, the member defragments by itself.
-        if !raft.has_full_disk() {
-            store.wait_compaction(store.compact_revision()).await.map_err(status::store)?;
+        if raft.has_full_disk() {
+            return;
         }
+        if self.member.alarms().iter().any(|alarm| matches!(alarm, Alarm::NoSpace)) {
+            // Without that space, the next put would raise the alarm again.
+            store.hurry_compaction().await;
+        } else if timeout_at(deadline, store.hurry_compaction()).await.is_err() {
+            tracing::info!("the compaction is unfinished, so this defragmentation frees only part of its space");
+        }
+    }
+
+    async fn defragment_after_compaction(self) -> Result<(), Status> {
+        self.wait_for_compaction().await;
+        let queued = Instant::now();
+        let mut last = self.last_defragmentation.lock().await;
+        // All queued requests, such as the retries of a client that timed out, share one run.
+        if last.is_some_and(|started| started > queued) {
+            return Ok(());
+        }
+        let started = Instant::now();
         tracing::info!("starting defragment");
         let _not_serving = self.serving.as_ref().map(|serving| serving.set_not_serving("defrag is active"));
         let defragmented = self.on_store(quorate_store::Store::defragment).await;
         defragmented.inspect_err(|status| tracing::warn!(error = status.message(), "failed to defragment"))?;
+        *last = Some(started);
         tracing::info!("finished defragment");
         Ok(())
     }
