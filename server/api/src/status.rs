@@ -206,6 +206,10 @@ pub fn no_leader() -> Status {
     Status::new(Code::Unavailable, "etcdserver: no leader")
 }
 
+pub(crate) fn disk_full() -> Status {
+    raft(consensus::Error::DiskFull)
+}
+
 pub fn not_for_learner() -> Status {
     Status::new(Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
 }

@@ -274,8 +274,6 @@ struct RunningMember {
     watch: client::watch::Service,
     admin: admin::Admin<client::Member>,
     limits: ConnectionLimits,
-    /// Whether gRPC clients are sent to other members.
-    diverts: watch::Sender<bool>,
     /// Stops `tasks`, which serve clients and probes.
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -304,7 +302,9 @@ impl RunningMember {
             debug_log: config.debug_endpoints_enabled().then_some(log),
         };
         Self {
-            watch: client::watch_service(config, &member, stop.clone()).with_metrics(metrics.clone()),
+            watch: client::watch_service(config, &member, stop.clone())
+                .with_metrics(metrics.clone())
+                .divert_while(member.diverts().subscribe()),
             admin,
             limits: ConnectionLimits::new(max_connections(), !config.listen_metrics_urls.is_empty()),
             member,
@@ -314,7 +314,6 @@ impl RunningMember {
             observer,
             stop_grpc_on_defrag: config.feature_gates.enabled(Gate::StopGrpcServiceOnDefrag),
             access: access(config),
-            diverts: watch::Sender::new(false),
             stop,
             tasks: TaskTracker::new(),
             stop_peers: CancellationToken::new(),
@@ -375,7 +374,7 @@ impl RunningMember {
         for listener in grpc {
             let services = services.clone();
             let serve = move |request, _: &Totals| services.serve(request);
-            let listener = listener.divert_while(self.diverts.subscribe());
+            let listener = listener.divert_while(self.member.diverts().subscribe());
             self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));
         }
         for listener in http {
@@ -397,8 +396,11 @@ impl RunningMember {
         let check_space = move || disks.check(|| store.temporary_bytes());
         let jobs = run_jobs(config, &self.member, data_dir, dial, check_space, disk_full_gate);
         self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(jobs));
-        let diverting =
-            divert_while_disk_is_full(self.member.raft().clone(), disk_full_gate.clone(), self.diverts.clone());
+        let diverting = divert_while_disk_is_full(
+            self.member.raft().clone(),
+            disk_full_gate.clone(),
+            self.member.diverts().clone(),
+        );
         self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(diverting));
         stop
     }

@@ -271,3 +271,36 @@ async fn reserved_blocks_count_as_free_space_for_root() {
     let volume = Volume::reserved_for_root(cluster.dir()).await.unwrap();
     assert_writable(cluster, &volume).await;
 }
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn member_with_full_disk_sends_clients_and_streams_to_other_members() {
+    let (mut cluster, volume) = start_on_volume(3, 400).await;
+    cluster.transfer_leadership(1).await.unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    let mut watch = client.watch("k", None).await.unwrap();
+    assert!(watch.message().await.unwrap().unwrap().created());
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    let (_keeper, mut renewals) = client.lease_keep_alive(lease).await.unwrap();
+    put(&mut client, "unflushed", 100_000).await.unwrap();
+    fill_disk(&mut cluster, &volume).await;
+    let is_full = |error: ClientError| error.to_string().contains("no space left on the disk");
+    let mut other = cluster.members()[1].client().await.unwrap();
+    let ended = wait::until("the end of the watch", WAIT_TIMEOUT, async || {
+        volume.fill()?;
+        put(&mut other, "large", 1 << 20).await.unwrap();
+        let message = tokio::time::timeout(Duration::from_millis(10), watch.message()).await;
+        Ok(message.map_or_else(|_| Check::Pending("it is open".to_owned()), Check::Ready))
+    });
+    assert!(ended.await.unwrap().is_err_and(is_full));
+    assert!(tokio::time::timeout(WAIT_TIMEOUT, renewals.message()).await.unwrap().is_err_and(is_full));
+    let mut client = cluster.members()[0].client().await.unwrap();
+    assert!(client.watch("k", None).await.is_err_and(is_full));
+    let ctl = Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints()).unwrap();
+    for _ in 0..10 {
+        ctl.run(&["put", "k", "v"]).await.unwrap().success().unwrap();
+    }
+
+    volume.free().unwrap();
+    wait_until_writable(&mut client).await;
+}

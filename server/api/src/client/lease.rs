@@ -153,6 +153,16 @@ impl Lease for Service {
                 result
             }
         });
+        // A stream that opens while the member diverts stays, because its client may have no other endpoint.
+        let state = (Box::pin(responses), self.member.diverts().subscribe());
+        let responses = futures::stream::unfold(state, |(mut responses, mut diverts)| async move {
+            let response = tokio::select! {
+                biased;
+                response = responses.next() => response?,
+                true = async { diverts.changed().await.is_ok() && *diverts.borrow() } => Err(status::disk_full()),
+            };
+            Some((response, (responses, diverts)))
+        });
         Ok(Response::new(Box::pin(responses)))
     }
 

@@ -10,6 +10,7 @@ use quorate_consensus as consensus;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::auth::{AuthError, AuthStore, Caller};
 use quorate_store::{self as store, LeaseKeys, Store, apply};
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::auth::{Authenticator, Credentials};
@@ -35,6 +36,7 @@ struct Inner {
     short_reads: ReadLimiter,
     state_reads: ReadLimiter,
     hook: Hook,
+    diverts: watch::Sender<bool>,
 }
 
 /// Limits for requests.
@@ -77,7 +79,18 @@ impl Member {
         hook: Hook,
     ) -> Self {
         let (long_reads, short_reads, state_reads) = (ReadLimiter::long(), ReadLimiter::short(), ReadLimiter::state());
-        Self(Arc::new(Inner { raft, store, authenticator, limits, long_reads, short_reads, state_reads, hook }))
+        let diverts = watch::Sender::new(false);
+        Self(Arc::new(Inner {
+            raft,
+            store,
+            authenticator,
+            limits,
+            long_reads,
+            short_reads,
+            state_reads,
+            hook,
+            diverts,
+        }))
     }
 
     pub fn raft(&self) -> &consensus::Handle {
@@ -115,6 +128,11 @@ impl Member {
 
     pub fn long_reads(&self) -> &ReadLimiter {
         &self.0.long_reads
+    }
+
+    /// Whether clients are sent to other members, because the disk is full.
+    pub fn diverts(&self) -> &watch::Sender<bool> {
+        &self.0.diverts
     }
 
     pub fn hook(&self) -> &Hook {

@@ -91,6 +91,7 @@ pub(super) struct Shared {
 pub struct Service {
     shared: Arc<Shared>,
     metrics: Option<Arc<Metrics>>,
+    diverts: watch::Receiver<bool>,
 }
 
 impl Service {
@@ -106,7 +107,12 @@ impl Service {
         options: Options,
     ) -> Self {
         let shared = Shared { hub, history, header, authorizer, options, has_leader, shutdown };
-        Self { shared: Arc::new(shared), metrics: None }
+        Self { shared: Arc::new(shared), metrics: None, diverts: watch::channel(false).1 }
+    }
+
+    /// Ends and refuses streams while `diverts` is true, because a member with a full disk has no new events.
+    pub fn divert_while(self, diverts: watch::Receiver<bool>) -> Self {
+        Self { diverts, ..self }
     }
 
     /// Enables the send latency metrics.
@@ -126,6 +132,9 @@ impl Watch for Service {
         if shared.shutdown.is_cancelled() {
             return Err(status::stopped());
         }
+        if *self.diverts.borrow() {
+            return Err(status::disk_full());
+        }
         let (metadata, extensions, requests) = request.into_parts();
         let needs_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
         if needs_leader && !*shared.has_leader.borrow() {
@@ -133,6 +142,7 @@ impl Watch for Service {
         }
         let end = termination::wait(
             shared.shutdown.clone(),
+            self.diverts.clone(),
             needs_leader.then(|| shared.has_leader.clone()),
             shared.options.no_leader_timeout,
         );

@@ -1,4 +1,4 @@
-//! Server-side termination of watch streams, on shutdown or leader loss.
+//! Server-side termination of watch streams, on shutdown, leader loss or a full disk.
 
 use std::time::Duration;
 
@@ -6,12 +6,13 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::status::{no_leader, stopped};
+use crate::status::{disk_full, no_leader, stopped};
 
 /// Waits until the stream must close, and returns its final status. `has_leader` is `Some` if the client requires a
 /// leader.
 pub(super) async fn wait(
     shutdown: CancellationToken,
+    mut diverts: watch::Receiver<bool>,
     has_leader: Option<watch::Receiver<bool>>,
     no_leader_timeout: Duration,
 ) -> Status {
@@ -25,6 +26,7 @@ pub(super) async fn wait(
         biased;
         () = shutdown.cancelled() => stopped(),
         () = lost => no_leader(),
+        Ok(_) = diverts.wait_for(|diverts| *diverts) => disk_full(),
     }
 }
 
@@ -56,7 +58,7 @@ mod tests {
     #[tokio::test]
     async fn require_leader_stream_closes_after_no_leader_timeout() {
         let (leader, has_leader) = watch::channel(true);
-        let mut end = Box::pin(wait(CancellationToken::new(), Some(has_leader), TIMEOUT));
+        let mut end = Box::pin(wait(CancellationToken::new(), watch::channel(false).1, Some(has_leader), TIMEOUT));
         assert!(timeout(TIMEOUT * 2, &mut end).await.is_err());
         leader.send_replace(false);
         assert!(poll!(&mut end).is_pending());
@@ -71,7 +73,7 @@ mod tests {
     #[tokio::test]
     async fn stream_without_require_leader_closes_only_on_shutdown() {
         let shutdown = CancellationToken::new();
-        let mut end = Box::pin(wait(shutdown.clone(), None, TIMEOUT));
+        let mut end = Box::pin(wait(shutdown.clone(), watch::channel(false).1, None, TIMEOUT));
         assert!(timeout(TIMEOUT * 2, &mut end).await.is_err());
         shutdown.cancel();
         assert_eq!(end.await.message(), stopped().message());
