@@ -1,14 +1,14 @@
 //! The proxy's connections to the members, with round-robin load balancing.
 //!
-//! After a failed connection, a member is briefly tried last. An RPC is sent only over an established connection and is
-//! never retried, because only the client knows whether it is idempotent.
+//! As in grpc-go, connections open in the background, and are ready once the member has sent its HTTP/2 SETTINGS. A
+//! member that can't serve sends none. An RPC is never retried, because only the client knows whether it is idempotent.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture, FutureExt, TryFutureExt, select_ok};
 use futures::stream::Stream;
 use http::uri::PathAndQuery;
 use http::{Request, Response, Uri};
@@ -19,7 +19,9 @@ use quorate_format::secret;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc::KEEPALIVE_INTERVAL;
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+use tokio_util::io::InspectReader;
 use tonic::body::Body;
 use tonic::client::Grpc;
 use tonic::{Status, Streaming};
@@ -27,8 +29,10 @@ use tonic_prost::ProstCodec;
 
 use super::body::UpstreamBody;
 
-/// After a connection to a member fails, the proxy prefers the other members for this long.
-const FAILURE_COOLDOWN: Duration = Duration::from_secs(1);
+/// Minimum time between connection attempts to a member while another one is ready.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an RPC waits for a ready connection before it accepts any member.
+const READY_TIMEOUT: Duration = Duration::from_millis(500);
 const DEFAULT_PORT: u16 = 2379;
 /// HTTP/2 stream window: how much of a response is buffered while its client isn't reading.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -74,9 +78,12 @@ struct Shared {
 
 struct Member {
     address: Address,
-    connection: tokio::sync::Mutex<Option<SendRequest<Body>>>,
-    cooldown_until: Mutex<Option<Instant>>,
+    /// The last connection attempt, and when it started.
+    attempt: Mutex<Option<(Attempt, Instant)>>,
 }
+
+/// Completes when the connection is ready or has failed.
+type Attempt = future::Shared<BoxFuture<'static, Result<SendRequest<Body>, String>>>;
 
 impl Upstream {
     pub fn new(endpoints: &[String], uses_tls: bool, dial: Dialer, settings: Settings) -> Result<Self, BadEndpoint> {
@@ -99,7 +106,7 @@ impl Upstream {
             .into_iter()
             .map(|address| match known.iter().find(|member| member.address == address) {
                 Some(member) => Arc::clone(member),
-                None => Arc::new(Member { address, connection: Default::default(), cooldown_until: Mutex::default() }),
+                None => Arc::new(Member { address, attempt: Mutex::default() }),
             })
             .collect();
         Ok(())
@@ -171,7 +178,7 @@ impl Upstream {
     /// Applies [`Settings::rpc_timeout`] to an RPC that has no client deadline. The next RPC goes to another member.
     pub async fn with_timeout<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         let timed_out = |_| Err(Status::unavailable("the member did not respond in time"));
-        tokio::time::timeout(self.shared.settings.rpc_timeout, call).await.unwrap_or_else(timed_out)
+        timeout(self.shared.settings.rpc_timeout, call).await.unwrap_or_else(timed_out)
     }
 
     fn grpc(&self) -> Grpc<Self> {
@@ -183,23 +190,32 @@ impl Upstream {
 
     async fn pick_connection(&self) -> Result<(Arc<Member>, SendRequest<Body>), Status> {
         let members = self.round_robin_order();
-        // The first pass skips members to which another RPC is still connecting.
-        for member in members.iter().filter(|member| !member.is_cooling_down()) {
-            if let Ok(mut connection) = member.connection.try_lock()
-                && let Ok(sender) = member.connect(&mut connection, &self.shared).await
-            {
-                return Ok((Arc::clone(member), sender));
-            }
+        let unreachable = |error: &str| {
+            Status::unavailable(format!("no member of the cluster can be reached; the last error: {error}"))
+        };
+        if members.is_empty() {
+            return Err(unreachable("there are no endpoints"));
         }
-        let mut last_error = "there are no endpoints".to_owned();
         for member in &members {
-            let mut connection = member.connection.lock().await;
-            match member.connect(&mut connection, &self.shared).await {
-                Ok(sender) => return Ok((Arc::clone(member), sender)),
-                Err(error) => last_error = format!("{}: {error}", member.address),
+            if let Some(Ok(sender)) = member.connect(&self.shared, RECONNECT_INTERVAL).peek()
+                && !sender.is_closed()
+            {
+                return Ok((Arc::clone(member), sender.clone()));
             }
         }
-        Err(Status::unavailable(format!("no member of the cluster can be reached; the last error: {last_error}")))
+        let ready = select_ok(members.iter().map(|member| {
+            member.connect(&self.shared, Duration::ZERO).map_ok(move |sender| (Arc::clone(member), sender))
+        }));
+        if let Ok(Ok((picked, _))) = timeout(READY_TIMEOUT, ready).await {
+            return Ok(picked);
+        }
+        // A member that can't serve still reports why, and may serve serializable reads. The RPC gets its own
+        // connection, because the response would make the shared one ready.
+        let any =
+            select_ok(members.iter().map(|member| {
+                member.open(&self.shared, false).map_ok(move |sender| (Arc::clone(member), sender)).boxed()
+            }));
+        any.await.map(|(picked, _)| picked).map_err(|error| unreachable(&error))
     }
 
     fn round_robin_order(&self) -> Vec<Arc<Member>> {
@@ -212,31 +228,39 @@ impl Upstream {
 }
 
 impl Member {
-    fn is_cooling_down(&self) -> bool {
-        self.cooldown_until.lock().is_some_and(|until| Instant::now() < until)
-    }
-
-    /// Returns the open connection, or opens one.
-    async fn connect(
-        &self,
-        connection: &mut Option<SendRequest<Body>>,
-        shared: &Shared,
-    ) -> Result<SendRequest<Body>, String> {
-        if let Some(sender) = connection.take_if(|sender| !sender.is_closed()) {
-            return Ok(connection.insert(sender).clone());
+    /// Returns the last attempt. Starts another if that has failed or closed, and is at least `interval` old.
+    fn connect(self: &Arc<Self>, shared: &Arc<Shared>, interval: Duration) -> Attempt {
+        let mut last = self.attempt.lock();
+        if let Some((attempt, started)) = &*last {
+            let is_alive = attempt.peek().is_none_or(|opened| opened.as_ref().is_ok_and(|sender| !sender.is_closed()));
+            if is_alive || started.elapsed() < interval {
+                return attempt.clone();
+            }
         }
-        let opened = match tokio::time::timeout(shared.settings.connect_timeout, self.open(shared)).await {
-            Ok(opened) => opened,
-            Err(_) => Err("the connection attempt timed out".to_owned()),
-        };
-        *self.cooldown_until.lock() = opened.is_err().then(|| Instant::now() + FAILURE_COOLDOWN);
-        let sender = opened?;
-        Ok(connection.insert(sender).clone())
+        let (member, shared) = (Arc::clone(self), Arc::clone(shared));
+        let attempt = async move { member.open(&shared, true).await }.boxed().shared();
+        tokio::spawn(attempt.clone());
+        *last = Some((attempt.clone(), Instant::now()));
+        attempt
     }
 
-    async fn open(&self, shared: &Shared) -> Result<SendRequest<Body>, String> {
+    async fn open(&self, shared: &Shared, needs_settings: bool) -> Result<SendRequest<Body>, String> {
+        let opened = timeout(shared.settings.connect_timeout, self.handshake(shared, needs_settings)).await;
+        let opened = opened.unwrap_or_else(|_| Err("the connection attempt timed out".to_owned()));
+        opened.map_err(|error| format!("{}: {error}", self.address))
+    }
+
+    async fn handshake(&self, shared: &Shared, needs_settings: bool) -> Result<SendRequest<Body>, String> {
         let stream = shared.dial.connect(&self.address).await;
         let stream = stream.map_err(|error| io::Error::from(error).to_string())?;
+        // hyper doesn't report the server's SETTINGS, but they are its first bytes.
+        let (received, settings) = oneshot::channel();
+        let mut received = Some(received);
+        let stream = InspectReader::new(stream, move |bytes: &[u8]| {
+            if let Some(received) = received.take_if(|_| !bytes.is_empty()) {
+                let _ = received.send(());
+            }
+        });
         let (sender, connection) =
             client(&shared.settings).handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let address = self.address.clone();
@@ -245,6 +269,9 @@ impl Member {
                 tracing::debug!(member = %address, %error, "a connection to a member ended with an error");
             }
         });
+        if needs_settings {
+            settings.await.map_err(|_| "the member closed the connection")?;
+        }
         Ok(sender)
     }
 
@@ -390,5 +417,23 @@ mod tests {
         spawn_copy(from_member, to_proxy);
         events.send(Ok(Frame::data("after".into()))).await.unwrap();
         assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "after");
+    }
+
+    #[tokio::test]
+    async fn member_without_settings_is_picked_only_if_no_other_is_ready() {
+        let dir = tempfile::tempdir().unwrap();
+        let sockets = ["silent", "ready"].map(|name| dir.path().join(name));
+        let [_silent, ready] = sockets.each_ref().map(|socket| UnixListener::bind(socket).unwrap());
+        let endpoints = sockets.map(|socket| format!("unix://{}", socket.display()));
+        let settings = Settings { connect_timeout: 2 * TEST_TIMEOUT, ..settings() };
+        let upstream = Upstream::new(&endpoints, false, Dialer::default(), settings).unwrap();
+        let pick = async || tokio::time::timeout(TEST_TIMEOUT, upstream.pick_connection()).await.unwrap().unwrap().0;
+        pick().await;
+        let (mut connection, _) = ready.accept().await.unwrap();
+        connection.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
+        for _ in 0..4 {
+            let picked = pick().await;
+            assert_eq!(picked.address, upstream.shared.members.read()[1].address);
+        }
     }
 }
