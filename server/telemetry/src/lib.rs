@@ -60,11 +60,11 @@ const OPENRAFT_TARGET: &str = "openraft";
 /// callers get these errors too.
 const OPENRAFT_API_TARGETS: [&str; 2] = ["openraft::raft", "openraft::raft::raft_inner"];
 
-/// How long a hung disk can delay the exit.
+/// How long a hung disk can delay the exit, per file.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The queue of the global logger, if it writes to a file.
-static QUEUE: OnceLock<Queue<Line>> = OnceLock::new();
+/// The queues of the global logger.
+static QUEUES: OnceLock<Arc<[Queue<Line>]>> = OnceLock::new();
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -85,13 +85,8 @@ pub struct Handle {
 /// Installs the global logger. Fails if an output can't be opened, or if a logger is already installed.
 pub fn init(log: &Log) -> Result<Handle, Error> {
     let mut layer = EtcdLayer::new(log)?;
-    let sinks = layer.sinks.clone();
-    // If the thread can't start, the callers write their lines.
-    if sinks.iter().any(Sink::is_file)
-        && let Ok(queue) = Queue::start(move |line| sinks.iter().for_each(|sink| sink.write(&line)))
-    {
-        layer.queue = Some(QUEUE.get_or_init(|| queue));
-    }
+    layer.queue_files();
+    QUEUES.get_or_init(|| layer.queues.clone());
     let handle = Handle { level: Arc::clone(&layer.level) };
     tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer))
         .map_err(|_| Error::AlreadyInitialized)?;
@@ -100,8 +95,8 @@ pub fn init(log: &Log) -> Result<Handle, Error> {
 
 /// Waits for the lines that a slow disk has delayed. Call it before the process exits.
 pub fn flush() {
-    if let Some(queue) = QUEUE.get() {
-        queue.flush(FLUSH_TIMEOUT);
+    if let Some(queues) = QUEUES.get() {
+        queues.iter().for_each(|queue| queue.flush(FLUSH_TIMEOUT));
     }
 }
 
@@ -130,15 +125,37 @@ struct EtcdLayer {
     level: Arc<AtomicU8>,
     format: LogFormat,
     sampler: Sampler,
-    sinks: Arc<[Sink]>,
-    queue: Option<&'static Queue<Line>>,
+    sinks: Vec<Arc<Sink>>,
+    queues: Arc<[Queue<Line>]>,
 }
 
 impl EtcdLayer {
     fn new(log: &Log) -> Result<Self, Error> {
-        let sinks = log.outputs.iter().map(|output| Sink::open(output, log.rotation)).collect::<Result<_, _>>()?;
+        let sinks = log
+            .outputs
+            .iter()
+            .map(|output| Sink::open(output, log.rotation).map(Arc::new))
+            .collect::<Result<_, _>>()?;
         let level = Arc::new(AtomicU8::new(encode(log.level)));
-        Ok(Self { level, format: log.format, sampler: Sampler::default(), sinks, queue: None })
+        Ok(Self { level, format: log.format, sampler: Sampler::default(), sinks, queues: Arc::default() })
+    }
+
+    /// Gives each file its own queue, so that a hung one doesn't stop the other outputs.
+    fn queue_files(&mut self) {
+        let report = |lines: u64| tracing::warn!(lines, "dropped log lines while a log file was blocked");
+        let mut queues = Vec::new();
+        for sink in std::mem::take(&mut self.sinks) {
+            let file = sink.clone();
+            // If the thread can't start, the callers write their lines.
+            if sink.is_file()
+                && let Ok(queue) = Queue::start(move |line| file.write(&line), report)
+            {
+                queues.push(queue);
+            } else {
+                self.sinks.push(sink);
+            }
+        }
+        self.queues = queues.into();
     }
 
     fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
@@ -203,10 +220,8 @@ impl<S: Subscriber> Layer<S> for EtcdLayer {
             return;
         }
         let line = line::render(event, self.format, jiff::Timestamp::now());
-        match self.queue {
-            Some(queue) => queue.push(line),
-            None => self.sinks.iter().for_each(|sink| sink.write(&line)),
-        }
+        self.sinks.iter().for_each(|sink| sink.write(&line));
+        self.queues.iter().for_each(|queue| queue.push(line.clone()));
     }
 }
 
@@ -458,5 +473,26 @@ mod tests {
                 json!({ "msg": "updated cluster version", "from": "3.6", "to": "3.7" }),
             ]
         );
+    }
+
+    #[test]
+    fn hung_file_does_not_stop_other_output() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |name| Sink::open(&quorate_config::LogOutput::File(dir.path().join(name)), None).unwrap();
+        let sinks = ["hung", "other"].map(open).map(Arc::new);
+        let Sink::File(file) = &*sinks[0] else { panic!("not a file") };
+        let _hung = file.lock();
+        let mut layer = EtcdLayer {
+            level: Arc::new(encode(LogLevel::Info).into()),
+            format: LogFormat::Json,
+            sampler: Sampler::default(),
+            sinks: sinks.to_vec(),
+            queues: Arc::default(),
+        };
+        layer.queue_files();
+        let queues = layer.queues.clone();
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || tracing::error!("a line"));
+        queues[1].flush(Duration::from_secs(60));
+        assert!(std::fs::read_to_string(dir.path().join("other")).unwrap().contains("a line"));
     }
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
+#[derive(Clone)]
 pub(crate) struct Line {
     /// etcd's name of the level.
     pub level: &'static str,

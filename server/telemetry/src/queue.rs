@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Further lines are dropped.
 const MAX_QUEUED_LINES: usize = 4096;
@@ -20,12 +20,15 @@ pub(crate) struct Queue<L> {
 struct Progress {
     queued: u64,
     written: u64,
+    /// Dropped lines that aren't reported yet.
+    dropped: u64,
     /// Set from a timeout until the queue is empty. Callers don't wait in that time.
     is_stalled: bool,
 }
 
 impl<L: Send + 'static> Queue<L> {
-    pub(crate) fn start(write: impl Fn(L) + Send + 'static) -> io::Result<Self> {
+    /// `report` gets the number of dropped lines once the output has caught up. It may push a line.
+    pub(crate) fn start(write: impl Fn(L) + Send + 'static, report: impl Fn(u64) + Send + 'static) -> io::Result<Self> {
         let (lines, receiver) = mpsc::sync_channel(MAX_QUEUED_LINES);
         let queue = Self { lines, progress: Arc::default() };
         let shared = queue.progress.clone();
@@ -34,6 +37,10 @@ impl<L: Send + 'static> Queue<L> {
             for line in receiver {
                 write(line);
                 let mut progress = progress.lock();
+                if progress.dropped > 0 && progress.written + 1 == progress.queued {
+                    let dropped = std::mem::take(&mut progress.dropped);
+                    MutexGuard::unlocked(&mut progress, || report(dropped));
+                }
                 progress.written += 1;
                 progress.is_stalled &= progress.written < progress.queued;
                 changed.notify_all();
@@ -44,7 +51,10 @@ impl<L: Send + 'static> Queue<L> {
 
     pub(crate) fn push(&self, line: L) {
         let mut progress = self.progress.0.lock();
-        progress.queued += u64::from(self.lines.try_send(line).is_ok());
+        match self.lines.try_send(line) {
+            Ok(()) => progress.queued += 1,
+            Err(_) => progress.dropped += 1,
+        }
         if !progress.is_stalled {
             drop(progress);
             self.flush(WRITE_TIMEOUT);
@@ -69,11 +79,14 @@ mod tests {
     fn hung_output_blocks_no_caller_and_gets_oldest_lines_later() {
         let output = Arc::new(Mutex::new(Vec::new()));
         let (hung, shared) = (output.lock(), output.clone());
-        let queue = Queue::start(move |line| shared.lock().push(line)).unwrap();
+        let (report, dropped) = mpsc::sync_channel(1);
+        let queue =
+            Queue::start(move |line| shared.lock().push(line), move |lines| report.send(lines).unwrap()).unwrap();
         (0..2 * MAX_QUEUED_LINES).for_each(|line| queue.push(line));
         drop(hung);
         queue.flush(Duration::from_secs(60));
         let written = output.lock();
         assert!(written.starts_with(&Vec::from_iter(0..MAX_QUEUED_LINES)) && written.len() <= MAX_QUEUED_LINES + 1);
+        assert_eq!(written.len() + dropped.try_recv().unwrap() as usize, 2 * MAX_QUEUED_LINES);
     }
 }
