@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::background;
+use quorate_machine::{background, threads};
 use quorate_store::Store;
 use tokio::time::sleep;
 
@@ -65,15 +65,29 @@ pub async fn verify_wal_chunk(verify_wal: &VerifyWal, first: u64) -> Result<Opti
 
 async fn scrub_store(store: &Store, copy: &Path) {
     let (store, copy) = (store.clone(), copy.to_owned());
-    let Ok(Ok(mut scrub)) = background::run("scrub", move || store.scrub(&copy)).await else { return };
-    loop {
-        let read = background::run("scrub", move || scrub.read(CHUNK_BYTES).map(|has_more| has_more.then_some(scrub)));
-        match read.await {
-            Ok(Ok(Some(rest))) => scrub = rest,
-            // The scrub has finished, found corruption, or run out of disk space.
-            _ => return,
-        }
+    let start = move || BlockingDrop(store.scrub(&copy).ok());
+    let mut next = background::run("scrub", start).await;
+    while let Ok(mut scrub @ BlockingDrop(Some(_))) = next {
+        let read = move || {
+            // The scrub ends when it has finished, found corruption, or run out of disk space.
+            scrub.0.take_if(|scrub| !matches!(scrub.read(CHUNK_BYTES), Ok(true)));
+            scrub
+        };
+        next = background::run("scrub", read).await;
         sleep(CHUNK_INTERVAL).await;
+    }
+}
+
+/// Keeps a cancelled task from dropping the value on a runtime thread. Dropping a scrub deletes its checkpoint.
+struct BlockingDrop<T: Send + 'static>(Option<T>);
+
+impl<T: Send + 'static> Drop for BlockingDrop<T> {
+    fn drop(&mut self) {
+        if let Some(value) = self.0.take()
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
+            drop(threads::spawn_blocking(move || drop(value)));
+        }
     }
 }
 
@@ -112,5 +126,18 @@ mod tests {
             let last = if is_faulty { 3 } else { 5 };
             assert_eq!(*reads, (0..=last).collect::<Vec<_>>());
         }
+    }
+
+    #[tokio::test]
+    async fn value_is_not_dropped_on_runtime_thread() {
+        struct Reporter(tokio::sync::mpsc::Sender<std::thread::ThreadId>);
+        impl Drop for Reporter {
+            fn drop(&mut self) {
+                self.0.try_send(std::thread::current().id()).unwrap();
+            }
+        }
+        let (sender, mut dropped_on) = tokio::sync::mpsc::channel(1);
+        drop(BlockingDrop(Some(Reporter(sender))));
+        assert_ne!(dropped_on.recv().await.unwrap(), std::thread::current().id());
     }
 }
