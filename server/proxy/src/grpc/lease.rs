@@ -335,10 +335,13 @@ mod tests {
     async fn keepalive_fails_over_when_member_hangs() {
         let dir = tempfile::tempdir().unwrap();
         let sockets = ["paused", "running"].map(|name| dir.path().join(name));
-        // Simulates a paused member: the kernel accepts the connection, but nothing reads from it.
-        let _paused = UnixListener::bind(&sockets[0]).unwrap();
+        start(&sockets[0], FakeMember { latency: Duration::MAX });
         start(&sockets[1], FakeMember { latency: Duration::ZERO });
-        assert_eq!(proxy_to(&sockets).renew(&None, 7).await.unwrap().ttl, TTL_S);
+        // Round robin sends one of these to the paused member first.
+        let proxy = proxy_to(&sockets);
+        for _ in 0..3 {
+            assert_eq!(proxy.renew(&None, 7).await.unwrap().ttl, TTL_S);
+        }
     }
 
     #[tokio::test]
