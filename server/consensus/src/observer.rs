@@ -12,14 +12,16 @@ pub trait Observer: Send + Sync {
     fn meter(&self, member_id: u64) -> Arc<dyn Meter>;
     /// Records the round-trip time of a heartbeat.
     fn round_trip(&self, member_id: u64, took: Duration);
-    /// This leader got no response to a heartbeat.
-    fn heartbeat_failed(&self);
+    /// This leader sent a heartbeat late.
+    fn heartbeat_late(&self);
     /// A read index round failed and will be retried, or, if `timed_out` is true, a read timed out.
     fn read_barrier_failed(&self, timed_out: bool);
     /// The leader promoted a learner, or refused to.
     fn promoted(&self, refusal: Option<&str>);
     /// An RPC to a peer failed.
     fn send_failed(&self, member_id: u64);
+    /// A peer's message couldn't be read or decoded.
+    fn receive_failed(&self, member_id: u64);
     /// A peer became active or inactive.
     fn active(&self, member_id: u64, active: bool);
     /// A local proposal finished. `decided` is false if it timed out or had no leader.
@@ -44,10 +46,11 @@ impl Observer for NoopObserver {
         Arc::new(Totals::default())
     }
     fn round_trip(&self, _: u64, _: Duration) {}
-    fn heartbeat_failed(&self) {}
+    fn heartbeat_late(&self) {}
     fn read_barrier_failed(&self, _: bool) {}
     fn promoted(&self, _: Option<&str>) {}
     fn send_failed(&self, _: u64) {}
+    fn receive_failed(&self, _: u64) {}
     fn active(&self, _: u64, _: bool) {}
     fn proposed(&self, _: Operation, _: bool, _: Duration) {}
     fn applied(&self, _: usize, _: u64, _: Duration) {}

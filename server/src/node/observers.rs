@@ -58,7 +58,7 @@ impl consensus::Observer for RaftObserver {
         Arc::new(PeerMeter(self.peer(member_id)))
     }
 
-    fn heartbeat_failed(&self) {
+    fn heartbeat_late(&self) {
         self.metrics.server.heartbeat_send_failures.inc();
     }
 
@@ -87,6 +87,10 @@ impl consensus::Observer for RaftObserver {
 
     fn send_failed(&self, member_id: u64) {
         self.peer(member_id).sent_failures.inc();
+    }
+
+    fn receive_failed(&self, member_id: u64) {
+        self.peer(member_id).received_failures.inc();
     }
 
     fn active(&self, member_id: u64, active: bool) {

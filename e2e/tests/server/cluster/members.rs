@@ -382,10 +382,7 @@ async fn member_add_succeeds_right_after_missed_heartbeat() {
     let address = cluster.members()[leader].endpoint().parse().unwrap();
     let heartbeat_failures = async || {
         let (_, metrics) = health::get(address, "/metrics").await?;
-        Ok(metrics
-            .lines()
-            .find(|line| line.starts_with("etcd_server_heartbeat_send_failures_total "))
-            .map(str::to_owned))
+        Ok(metrics.lines().filter(|line| line.starts_with("etcd_network_peer_sent_failures_total")).collect::<String>())
     };
     let before = heartbeat_failures().await.unwrap();
     let paused = cluster.member((leader + 1) % 3).running().unwrap();

@@ -6,6 +6,8 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Check};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -71,4 +73,21 @@ async fn restart_behind_forwarded_port_does_not_wait_for_election_timeout() {
     })
     .await
     .unwrap();
+}
+
+#[tokio::test]
+async fn undecodable_frame_counts_as_receive_failure() {
+    let cluster = Cluster::builder(Flavour::Quorate, 2).start().await.unwrap();
+    let [sender, receiver] = cluster.members() else { panic!("two members") };
+    let cluster_id = sender.status().await.unwrap().header().unwrap().cluster_id();
+    let (from, to) = (sender.id().await.unwrap(), receiver.id().await.unwrap());
+    let mut stream = TcpStream::connect(receiver.peer_url().trim_start_matches("http://")).await.unwrap();
+    let upgrade = format!(
+        "GET /quorate/framed/calls HTTP/1.1\r\nHost: peer\r\nConnection: upgrade\r\nUpgrade: quorate-framed/2\r\n\
+         x-etcd-cluster-id: {cluster_id:x}\r\nx-server-from: {from:x}\r\nx-raft-to: {to:x}\r\n\r\n"
+    );
+    stream.write_all(upgrade.as_bytes()).await.unwrap();
+    stream.read_u8().await.unwrap();
+    stream.write_all(&[0, 0, 0, 1, 0xff]).await.unwrap();
+    wait_for_peers(receiver, "etcd_network_peer_received_failures_total", 1).await;
 }

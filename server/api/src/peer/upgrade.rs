@@ -29,7 +29,7 @@ pub fn accept(service: &Service, request: Request<Incoming>) -> Result<Response<
         let Ok(upgraded) = hyper::upgrade::on(request).await else { return };
         let connection = Box::new(TokioIo::new(upgraded));
         let served = match has_appends {
-            true => PeerHandler(&raft).serve_framed_appends(connection).await,
+            true => PeerHandler(&raft).serve_framed_appends(from, connection).await,
             false => PeerHandler(&raft).serve_framed_calls(from, connection).await,
         };
         if let Err(error) = served {

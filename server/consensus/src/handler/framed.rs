@@ -24,8 +24,9 @@ const MAX_BUFFERED_RESPONSES: usize = MAX_RPCS_IN_FLIGHT / 4;
 
 impl PeerHandler<'_> {
     /// Serves a leader's appends until the connection ends or one is rejected.
-    pub async fn serve_framed_appends(self, connection: Connection) -> io::Result<()> {
+    pub async fn serve_framed_appends(self, from: u64, connection: Connection) -> io::Result<()> {
         let (reader, writer) = split::<AppendRequest, AppendResponseFrame>(connection);
+        let reader = reader.inspect_err(self.failure_counter(from));
         let reader = until_silent(reader, self.0.local().transport.timing());
         let reader = reader.try_filter(|append| ready(!is_ping(append)));
         // Whether each append in openraft's bounded pipeline gets a response.
@@ -42,6 +43,7 @@ impl PeerHandler<'_> {
     /// Serves the calls of member `from` until the connection ends or that member is removed.
     pub async fn serve_framed_calls(self, from: u64, connection: Connection) -> io::Result<()> {
         let (reader, mut writer) = split::<RequestFrame, ResponseFrame>(connection);
+        let reader = reader.inspect_err(self.failure_counter(from));
         let reader = until_silent(reader, self.0.local().transport.timing());
         let mut responses = reader.map_ok(|frame| self.respond(from, frame)).try_buffer_unordered(MAX_CALLS);
         let mut buffered = 0;
@@ -55,6 +57,16 @@ impl PeerHandler<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns a function that counts undecodable frames. As in etcd, a closed connection doesn't count.
+    fn failure_counter(self, from: u64) -> impl Fn(&io::Error) + use<> {
+        let observer = self.0.local().observer.clone();
+        move |error| {
+            if error.kind() == io::ErrorKind::InvalidData {
+                observer.receive_failed(from);
+            }
+        }
     }
 
     async fn respond(self, from: u64, frame: RequestFrame) -> io::Result<ResponseFrame> {
@@ -113,8 +125,10 @@ mod tests {
         member.prepare_read(true).await.unwrap();
         let responses = framed::appends::send(Box::new(ours), futures::stream::iter(appends), reported, TEST_TIMEOUT)
             .map(Result::unwrap);
-        let (count, served) =
-            tokio::join!(responses.count(), PeerHandler(&member).serve_framed_appends(Box::new(theirs)));
+        let (count, served) = tokio::join!(
+            responses.count(),
+            PeerHandler(&member).serve_framed_appends(crate::testing::PEER_ID, Box::new(theirs))
+        );
         served.unwrap();
         assert_eq!(count, 2);
         assert!(demand.borrow().has_readers);

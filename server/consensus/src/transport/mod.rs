@@ -428,14 +428,11 @@ impl Transport {
         foreign.first().copied().filter(|_| foreign.len() * 2 > members.len())
     }
 
-    /// Records a heartbeat's round-trip time. `None` means that it failed.
-    pub fn record_heartbeat(&self, target: u64, took: Option<Duration>) {
-        match took {
-            Some(took) => self.observer.round_trip(target, took),
-            None => self.observer.heartbeat_failed(),
-        }
+    /// Records a heartbeat's round-trip time.
+    pub fn record_heartbeat(&self, target: u64, took: Duration) {
+        self.observer.round_trip(target, took);
         self.active.send_if_modified(|active| {
-            if let Some((member, took)) = active.get_mut(&target).zip(took) {
+            if let Some(member) = active.get_mut(&target) {
                 member.round_trips = [member.round_trips[1], took];
             }
             false

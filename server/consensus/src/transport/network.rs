@@ -103,10 +103,11 @@ impl Network {
 }
 
 /// Logs etcd's warning about a late heartbeat. Ignores gaps of 1.5 election timeouts or more: a leader without a quorum
-/// suspends its heartbeats on purpose.
-fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duration) {
+/// suspends its heartbeats on purpose. Returns whether it has logged.
+fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duration) -> bool {
     let expected = 2 * interval;
-    if gap > expected && gap < election * 3 / 2 {
+    let is_late = gap > expected && gap < election * 3 / 2;
+    if is_late {
         tracing::warn!(
             to = format!("{target:x}"),
             heartbeat_interval = ?interval,
@@ -115,6 +116,7 @@ fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duratio
             "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk"
         );
     }
+    is_late
 }
 
 /// Converts a gRPC status for openraft, which backs off on `Unreachable` and at first retries other errors immediately.
@@ -168,10 +170,12 @@ impl RaftNetworkV2<C> for Network {
         self.last_heartbeat = Some(started + started.elapsed().saturating_sub(timing.heartbeat));
         self.transport.record_rpc_result(self.target, result.as_ref().err());
         if self.traffic == Traffic::Heartbeat {
-            self.transport.record_heartbeat(self.target, result.is_ok().then(|| started.elapsed()));
+            if result.is_ok() {
+                self.transport.record_heartbeat(self.target, started.elapsed());
+            }
             // Log after the RPC, so that slow log output doesn't delay a late heartbeat further.
-            if let Some(last) = last {
-                log_if_late(self.target, started - last, timing.heartbeat, timing.rpc);
+            if last.is_some_and(|last| log_if_late(self.target, started - last, timing.heartbeat, timing.rpc)) {
+                self.transport.observer.heartbeat_late();
             }
         }
         let response = result?;

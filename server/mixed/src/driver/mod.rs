@@ -270,7 +270,12 @@ impl Driver {
         let (mut new_commands, mut new_events) = (Vec::new(), Vec::new());
         loop {
             tokio::select! {
-                _ = ticks.tick() => heartbeats.during(self.on_tick()).await?,
+                due = ticks.tick() => {
+                    if self.raft.is_leader() && due.elapsed() > interval {
+                        self.startup.options().observer.heartbeat_late();
+                    }
+                    heartbeats.during(self.on_tick()).await?;
+                }
                 1.. = commands.recv_many(&mut new_commands, QUEUE_CAPACITY) => {
                     new_commands.drain(..).for_each(|command| self.on_command(command));
                 }

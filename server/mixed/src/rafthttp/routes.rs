@@ -131,7 +131,8 @@ async fn receive_message(Sender { peer, .. }: Sender, body: Body) -> Result<Stat
     let body = timeout(peer.local.options.timing.snapshot_stall, to_bytes(body, frame::MESSAGE_BYTES_MAX)).await??;
     peer.meter.received(body.len() as u64);
     // Decoding a slice copies the entries out of the connection's buffer.
-    peer.local.deliver(Message::decode(&body[..])?).await?;
+    let message = Message::decode(&body[..]).inspect_err(|_| peer.local.options.observer.receive_failed(peer.id))?;
+    peer.local.deliver(message).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
