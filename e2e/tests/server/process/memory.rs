@@ -10,11 +10,12 @@ use quorate_e2e::wait::{self, Check};
 /// Timeout for an idle member to release its memory. It is long because the newest Raft log entries stay cached for up
 /// to 20 s.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-const MAX_IDLE_RSS_BYTES: u64 = 60_000_000;
+/// Without the mapped binary, of which the page cache keeps between 33 and 45 MB resident.
+const MAX_IDLE_BYTES: u64 = 20_000_000;
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn idle_member_flushes_memtables_and_uses_under_60_mb() {
+async fn idle_member_flushes_memtables_and_uses_under_20_mb() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     // Write too little to fill a RocksDB memtable or to trigger a Raft snapshot, so that only idleness can cause the
@@ -24,9 +25,9 @@ async fn idle_member_flushes_memtables_and_uses_under_60_mb() {
     }
     let pid = cluster.member(0).running().unwrap().pid();
     wait::until("a flushed store and little memory", WAIT_TIMEOUT, async || {
-        Ok(match (cluster.members()[0].largest_sst().is_some(), ResourceUsage::from_pid(pid)?.rss_bytes) {
-            (true, ..MAX_IDLE_RSS_BYTES) => Check::Ready(()),
-            (is_flushed, bytes) => Check::Pending(format!("flushed: {is_flushed}, resident: {bytes} bytes")),
+        Ok(match (cluster.members()[0].largest_sst().is_some(), ResourceUsage::from_pid(pid)?.anonymous_bytes) {
+            (true, ..MAX_IDLE_BYTES) => Check::Ready(()),
+            (is_flushed, bytes) => Check::Pending(format!("flushed: {is_flushed}, anonymous: {bytes} bytes")),
         })
     })
     .await
