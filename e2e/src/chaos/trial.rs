@@ -222,7 +222,9 @@ impl Word {
 
     /// A trial has at most one word for each subject.
     fn subject(self) -> Option<&'static str> {
-        use {Condition::*, Deployment::*, Event::*};
+        use Condition::*;
+        use Deployment::*;
+        use Event::*;
         Some(match self {
             Word::Deployment(OneMember | FiveMembers) => "size",
             Word::Deployment(Mixed | EtcdLeader | Unfinalized) => "engine",

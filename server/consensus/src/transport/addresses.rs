@@ -13,11 +13,10 @@ use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::{self, Dialer, Resolution};
 use tokio::sync::watch;
 
-use super::DEFAULT_PEER_PORT;
-use super::Traffic;
 use super::activity_log::log_unhealthy;
 use super::connections::{Connections, Tracked};
 use super::locate::Origin;
+use super::{DEFAULT_PEER_PORT, Traffic};
 
 /// Peer URLs by member ID, from the newest membership that this member knows.
 #[derive(Clone, Default)]

@@ -1,12 +1,11 @@
 //! The operating system's file system.
 
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::Errno;

@@ -21,7 +21,6 @@ pub use blocking::{Task, spawn_blocking};
 pub use checks::{RuntimeChecks, debug_assert_may_block, mark_runtime_threads};
 pub use dedicated::DedicatedThread;
 pub use feed::feed;
+pub(crate) use simulated::is_simulated;
 pub use simulated::{LatencyFn, simulate};
 pub use worker::{NextStep, Worker};
-
-pub(crate) use simulated::is_simulated;

@@ -2,15 +2,16 @@
 
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::rules::{Rules, authorize::Authorizer};
-use super::{Response, alarm, auth, authorize::authorize, cluster, compaction, execution::Execution, kv, lease, txn};
-use crate::{
-    Store,
-    auth::Caller,
-    error::{Error, RequestError},
-    kv::range_response,
-    state::State,
-};
+use super::authorize::authorize;
+use super::execution::Execution;
+use super::rules::Rules;
+use super::rules::authorize::Authorizer;
+use super::{Response, alarm, auth, cluster, compaction, kv, lease, txn};
+use crate::Store;
+use crate::auth::Caller;
+use crate::error::{Error, RequestError};
+use crate::kv::range_response;
+use crate::state::State;
 
 #[allow(clippy::too_many_lines, reason = "one table of all kinds of requests")]
 pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRequest) -> Result<Response, Error> {

@@ -1,29 +1,25 @@
 //! The store's single writer. It applies committed Raft entries, and stores the applied index (etcd's consistent index)
 //! atomically with their changes.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{
-    Entry, Outcome, Payload, Response, Rules, cluster::remove_members, dispatch::dispatch, execution::Execution, policy,
-};
-
-use crate::{
-    Store,
-    error::{Error, RequestError},
-    kv::compactor::Compactor,
-    operation::Operation,
-    policy::refusal_log::RefusalLog,
-    shared::Shared,
-    snapshot::replace::{self, PreparedSnapshot},
-    state::meta,
-    watch::Hub,
-};
+use super::cluster::remove_members;
+use super::dispatch::dispatch;
+use super::execution::Execution;
+use super::{Entry, Outcome, Payload, Response, Rules, policy};
+use crate::Store;
+use crate::error::{Error, RequestError};
+use crate::kv::compactor::Compactor;
+use crate::operation::Operation;
+use crate::policy::refusal_log::RefusalLog;
+use crate::shared::Shared;
+use crate::snapshot::replace::{self, PreparedSnapshot};
+use crate::state::meta;
+use crate::watch::Hub;
 
 /// A write batch ends with the entry that reaches this size. Small entries can write many bytes: a put may keep a large
 /// value, and a delete may cover many keys.

@@ -4,17 +4,21 @@ mod memory;
 mod rewind;
 mod rocks;
 
-use std::{fmt, ops::ControlFlow, path::Path, sync::Arc};
+use std::fmt;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_machine::disk::Disk;
-
 pub use memory::MemoryBackend;
+use quorate_machine::disk::Disk;
 pub use rewind::rewind;
 pub(crate) use rocks::write_sst_file;
 pub use rocks::{MEMTABLE_BLOCK_BYTES, RocksBackend, RocksEngine};
 
-use super::{error::Error, kv::row::RowKey, options::Options};
+use super::error::Error;
+use super::kv::row::RowKey;
+use super::options::Options;
 
 /// A storage engine, which opens a [`Backend`] in a directory. The default is [`RocksEngine`].
 pub trait Engine: fmt::Debug + Send + Sync {

@@ -1,26 +1,24 @@
 //! Physical MVCC compaction: deletes compacted revisions in small steps on a background thread.
 
-use std::{
-    collections::VecDeque,
-    io,
-    ops::ControlFlow,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::collections::VecDeque;
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_format::go_size::format_size;
 use quorate_machine::mark;
 use quorate_machine::threads::{NextStep, Worker};
 
-use super::{hash, history, row::RowKey, span::SpanChecksum};
-use crate::{
-    backend::{Backend, Batch, Family},
-    error::Error,
-    shared::Shared,
-    size::row_bytes,
-    state::meta,
-};
+use super::row::RowKey;
+use super::span::SpanChecksum;
+use super::{hash, history};
+use crate::backend::{Backend, Batch, Family};
+use crate::error::Error;
+use crate::shared::Shared;
+use crate::size::row_bytes;
+use crate::state::meta;
 
 /// Maximum number of rows in one step. Clients' reads and writes wait while a step changes the index or the backend.
 const STEP_ROWS: usize = 64;

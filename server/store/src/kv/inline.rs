@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{ReadSource, Selection, index::Index, range_response, revision::Revision, row::RowKey};
+use super::index::Index;
+use super::revision::Revision;
+use super::row::RowKey;
+use super::{ReadSource, Selection, range_response};
 use crate::error::{Error, RequestError};
 use crate::shared::Shared;
 use crate::state::State;

@@ -6,15 +6,15 @@ use std::cell::Cell;
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{
-    ReadSource, Selection, index::Index, range_response, read_memory::ReadMemory, revision::Revision, row::RowKey,
-};
-use crate::{
-    backend::{SizeCheck, View},
-    error::{Error, RequestError},
-    shared::Shared,
-    state::State,
-};
+use super::index::Index;
+use super::read_memory::ReadMemory;
+use super::revision::Revision;
+use super::row::RowKey;
+use super::{ReadSource, Selection, range_response};
+use crate::backend::{SizeCheck, View};
+use crate::error::{Error, RequestError};
+use crate::shared::Shared;
+use crate::state::State;
 
 /// Number of keys that a read visits each time it locks the state. This takes about 0.1 ms.
 const KEYS_PER_LOCK: usize = 2048;

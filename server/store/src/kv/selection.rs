@@ -3,10 +3,8 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorate_proto::served::etcdserverpb::{
-    self as pb,
-    range_request::{SortOrder, SortTarget},
-};
+use quorate_proto::served::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate_proto::served::etcdserverpb::{self as pb};
 
 use super::index::{Index, KeyRange, Order, Version};
 use super::read_memory::CHECK_INTERVAL_BYTES;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_machine::mark;
-use quorate_machine::threads;
+use quorate_machine::{mark, threads};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cursor::STEP_FRAMES;

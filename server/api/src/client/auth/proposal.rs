@@ -1,7 +1,8 @@
 //! Checks alarms and permissions before a proposal, for clusters whose rules at apply time are too lenient.
 
 use quorate_consensus as consensus;
-use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
+use quorate_proto::served::etcdserverpb::request_op::Request as Op;
+use quorate_proto::served::etcdserverpb::{self as pb};
 use quorate_store::Store;
 use quorate_store::auth::Caller;
 
