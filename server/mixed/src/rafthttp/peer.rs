@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use bytes::BytesMut;
@@ -59,9 +59,21 @@ struct State {
     has_full_disk: bool,
     /// The streams to the peer by [`Stream`], each with the server that requested it.
     streams: [Option<(queue::Sender, Server)>; 2],
+    /// etcd's streams while it is unresponsive. They stay open, because it may be unable to request new ones.
+    suspended: [Option<(queue::Sender, Server)>; 2],
 }
 
 impl State {
+    fn suspend_streams(&mut self) {
+        self.suspended = std::mem::take(&mut self.streams).map(|open| open.filter(|(_, server)| !server.is_quorate));
+    }
+
+    fn resume_streams(&mut self) {
+        for (stream, suspended) in self.streams.iter_mut().zip(&mut self.suspended) {
+            *stream = stream.take().or(suspended.take());
+        }
+    }
+
     /// Large messages fall back to the message stream, because earlier releases request no other.
     fn stream_for(&self, kind: Kind) -> Option<&(queue::Sender, Server)> {
         let open = |stream: Stream| self.streams[stream as usize].as_ref().filter(|(queue, _)| queue.is_open());
@@ -179,9 +191,13 @@ impl Peer {
             let mut opened = None;
             // An expired certificate prevents new connections. The message stream alone can carry all messages.
             let reserve = || (stream == Stream::Message).then(|| self.client.take_reserve()).flatten();
-            let (error, warnings) = match self.client.connect().await.or_else(|error| reserve().ok_or(error)) {
-                Ok(mut connection) => {
-                    let Err(error) = match self.request_stream(stream, &mut connection).await {
+            let connected = match self.client.connect().await {
+                Ok(connection) => Ok((connection, timing.inactivity)),
+                Err(error) => reserve().map(|connection| (connection, timing.reserve)).ok_or(error),
+            };
+            let (error, warnings) = match connected {
+                Ok((mut connection, idle_timeout)) => {
+                    let Err(error) = match self.request_stream(stream, &mut connection, idle_timeout).await {
                         Ok(frames) => {
                             opened = Some(Instant::now());
                             match stream {
@@ -210,12 +226,17 @@ impl Peer {
         }
     }
 
-    async fn request_stream(&self, stream: Stream, connection: &mut Connection) -> Result<frame::Reader, Error> {
+    async fn request_stream(
+        &self,
+        stream: Stream,
+        connection: &mut Connection,
+        idle_timeout: Duration,
+    ) -> Result<frame::Reader, Error> {
         let timing = self.local.options.timing;
         let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
         let response = timeout(timing.fetch, self.client.send(connection, request)).await??;
         self.set_server(self.local.identify(response.headers())?);
-        Ok(frame::Reader::new(response.into_body(), timing.inactivity, self.meter.clone()))
+        Ok(frame::Reader::new(response.into_body(), idle_timeout, self.meter.clone()))
     }
 
     async fn read_messages(&self, mut frames: frame::Reader) -> Result<Infallible, Error> {
@@ -240,6 +261,7 @@ impl Peer {
     fn on_active(&self) {
         let mut state = self.state.lock();
         (state.active_since, state.has_full_disk) = (Some(Instant::now()), false);
+        state.resume_streams();
         drop(state);
         self.activated.notify_one();
         self.local.options.observer.active(self.id, true);
@@ -250,7 +272,7 @@ impl Peer {
         self.state.lock().active_since = None;
         if matches!(error, Error::Timeout) {
             // The other connections are probably dead too, and TCP takes minutes to notice.
-            self.state.lock().streams = Default::default();
+            self.state.lock().suspend_streams();
             self.unresponsive.notify_waiters();
         }
         self.local.options.observer.active(self.id, false);
