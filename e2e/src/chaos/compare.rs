@@ -1,9 +1,11 @@
 //! Decides where the server under test did worse than etcd. The margins exceed what two runs of etcd usually differ by.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
+use super::clients::Probe;
 use super::report::{Report, Resource, Stage, StageReport};
-use super::trial::{Condition, Event, Trial, Workload};
+use super::trial::{Condition, Deployment, Event, Trial, Workload};
 
 /// Each symptom with its figures.
 pub type Differences = BTreeMap<Symptom, String>;
@@ -29,24 +31,28 @@ impl Symptom {
     }
 }
 
-/// Metrics, and the factor by which a member's value may differ from etcd's. With an infinite factor, it only must not
-/// be 0: the stages of two runs differ in length, and so do the counts.
-const METRICS: [(&str, f64); 15] = [
-    ("etcd_server_has_leader", 1.0),
-    ("etcd_server_quota_backend_bytes", 1.0),
-    ("etcd_network_active_peers", 1.5),
-    ("etcd_network_peer_round_trip_time_seconds_count", f64::INFINITY),
-    ("etcd_network_peer_sent_bytes_total", f64::INFINITY),
-    ("etcd_network_peer_received_bytes_total", f64::INFINITY),
-    ("etcd_network_client_grpc_sent_bytes_total", f64::INFINITY),
-    ("etcd_network_client_grpc_received_bytes_total", f64::INFINITY),
-    ("etcd_server_proposals_committed_total", 20.0),
-    ("etcd_server_proposals_applied_total", 20.0),
-    ("etcd_disk_wal_fsync_duration_seconds_count", f64::INFINITY),
-    ("etcd_disk_backend_commit_duration_seconds_count", f64::INFINITY),
-    ("etcd_mvcc_put_total", f64::INFINITY),
-    ("etcd_mvcc_range_total", f64::INFINITY),
-    ("etcd_debugging_mvcc_watcher_total", f64::INFINITY),
+type Ratios = RangeInclusive<f64>;
+
+/// The stages of two runs differ in length, and so do most counts.
+const NOT_ZERO: Ratios = f64::MIN_POSITIVE..=f64::INFINITY;
+
+/// Metrics, and the allowed ratios of a member's value to etcd's.
+const METRICS: [(&str, Ratios); 15] = [
+    ("etcd_server_has_leader", 1.0..=1.0),
+    ("etcd_server_quota_backend_bytes", 1.0..=1.0),
+    ("etcd_network_active_peers", 0.6..=f64::INFINITY),
+    ("etcd_network_peer_round_trip_time_seconds_count", NOT_ZERO),
+    ("etcd_network_peer_sent_bytes_total", NOT_ZERO),
+    ("etcd_network_peer_received_bytes_total", NOT_ZERO),
+    ("etcd_network_client_grpc_sent_bytes_total", NOT_ZERO),
+    ("etcd_network_client_grpc_received_bytes_total", NOT_ZERO),
+    ("etcd_server_proposals_committed_total", 0.05..=20.0),
+    ("etcd_server_proposals_applied_total", 0.05..=20.0),
+    ("etcd_disk_wal_fsync_duration_seconds_count", NOT_ZERO),
+    ("etcd_disk_backend_commit_duration_seconds_count", NOT_ZERO),
+    ("etcd_mvcc_put_total", NOT_ZERO),
+    ("etcd_mvcc_range_total", NOT_ZERO),
+    ("etcd_debugging_mvcc_watcher_total", NOT_ZERO),
 ];
 
 pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
@@ -62,7 +68,8 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
         // If etcd refused a command, it was spared the command's effects.
         let Some(control) = etcd.stages.get(&stage).filter(|_| !etcd.failures.contains_key(&stage)) else { continue };
         found.extend(
-            unavailability(control, own).map(|figures| (Symptom::Unavailable(stage), format!("{stage}: {figures}"))),
+            unavailability(trial, control, own)
+                .map(|figures| (Symptom::Unavailable(stage), format!("{stage}: {figures}"))),
         );
         // Clients learn the term from responses, so an outage hides elections.
         if etcd.stages.values().all(StageReport::is_served) && own.elections > allowed_elections(trial, control) {
@@ -78,18 +85,24 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     // After a failed command, the clusters may have different members.
     if etcd.failures.is_empty() && ours.failures.is_empty() {
         // Other watchers are slow only for moments.
-        let slow = trial.has(Workload::StuckWatchers).then_some(("etcd_debugging_mvcc_slow_watcher_total", 2.0));
-        found.extend(METRICS.iter().chain(&slow).filter_map(|&(name, factor)| wrong_metric(etcd, ours, name, factor)));
+        let slow = trial.has(Workload::StuckWatchers).then_some(("etcd_debugging_mvcc_slow_watcher_total", 0.5..=2.0));
+        found.extend(METRICS.iter().chain(&slow).filter_map(|(name, ratios)| wrong_metric(etcd, ours, name, ratios)));
     }
     found
 }
 
-fn unavailability(etcd: &StageReport, ours: &StageReport) -> Option<String> {
+fn unavailability(trial: &Trial, etcd: &StageReport, ours: &StageReport) -> Option<String> {
+    // Two elections can differ by an election timeout.
+    let margin = if trial.has(Deployment::LongTimeouts) { 6.0 } else { 2.0 };
     ours.probes.iter().rev().find_map(|(probe, own)| {
-        let control = etcd.probes.get(probe).filter(|control| control.is_served && control.failed < 0.5)?;
-        let is_longer = own.outage_seconds > 1.5 * control.outage_seconds + 3.0;
+        // etcd's watches go on while it shuts down or works off old writes, although the member doesn't serve.
+        let writes = (probe.name == "watch").then(|| Probe { name: "writes".into(), ..probe.clone() });
+        let controls = writes.iter().chain([probe]).filter_map(|probe| etcd.probes.get(probe));
+        let control = controls.max_by(|a, b| a.outage_seconds.total_cmp(&b.outage_seconds));
+        let control = control.filter(|control| control.is_served && control.failed < 0.5)?;
+        let is_longer = own.outage_seconds > 1.5 * control.outage_seconds + margin + 1.0;
         let fails_more = own.failed > control.failed + 0.15
-            && own.failed * ours.seconds() > 1.5 * control.failed * etcd.seconds() + 2.0;
+            && own.failed * ours.seconds() > 1.5 * control.failed * etcd.seconds() + margin;
         let [figures, control] = [own, control]
             .map(|side| format!("an outage of {:.1} s, {:.0} % failed", side.outage_seconds, side.failed * 100.0));
         (is_longer || fails_more).then(|| format!("{probe}: {figures}; etcd: {control}. {}", own.last_error))
@@ -113,11 +126,11 @@ fn allowance(resource: Resource, etcd: u64) -> u64 {
     }
 }
 
-fn wrong_metric(etcd: &Report, ours: &Report, name: &'static str, factor: f64) -> Option<(Symptom, String)> {
+fn wrong_metric(etcd: &Report, ours: &Report, name: &'static str, ratios: &Ratios) -> Option<(Symptom, String)> {
     ours.metrics.iter().find_map(|(at, metrics)| {
         let (own, control) =
             (sum(metrics, name), sum(etcd.metrics.get(at).filter(|metrics| !metrics.is_empty())?, name));
-        let is_wrong = control > 0.0 && own == 0.0 || own > control.max(1.0) * factor || control > own * factor;
+        let is_wrong = own != control && !ratios.contains(&(own / control.max(1.0)));
         is_wrong.then(|| (Symptom::Metric(name), format!("{name} of m{at} is {own}; etcd {control}")))
     })
 }
@@ -131,7 +144,6 @@ fn sum(metrics: &str, name: &str) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::clients::Probe;
     use crate::chaos::report::Availability;
 
     fn report(outage_seconds: f64, failed: f64, is_served: bool) -> Report {
