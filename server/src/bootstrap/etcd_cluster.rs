@@ -14,7 +14,7 @@ use quorate_member::process_id::ProcessId;
 use quorate_member::takeover::TakeoverState;
 use quorate_takeover::etcd::{Cluster, EtcdDir, Member, Release, members_in};
 use quorate_telemetry::throttle::Throttle;
-use quorate_tls::net::dial::Dialer;
+use quorate_tls::net::dial::{Dialer, Resolution};
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The cluster of a data directory that is being imported.
 pub struct EtcdCluster<'a> {
     config: &'a Config,
-    peers: PeerHttpClient<'a>,
+    dial: Dialer,
     identity: Identity,
     members: Vec<ListedMember>,
 }
@@ -66,11 +66,17 @@ pub async fn check_etcd_peers(config: &Config, dial: &Dialer) -> Result<(), Erro
 }
 
 impl<'a> EtcdCluster<'a> {
-    pub fn new(config: &'a Config, dial: &'a Dialer, identity: Identity, cluster: Cluster) -> Self {
+    pub fn new(config: &'a Config, dial: &Dialer, identity: Identity, cluster: Cluster) -> Self {
         let members = cluster.members.into_values().map(|Member { id, peer_urls, is_learner, name, client_urls }| {
             ListedMember { id, peer_urls, client_urls, name, is_learner }
         });
-        Self { config, peers: PeerHttpClient::new(config, dial), identity, members: members.collect() }
+        // The member is down meanwhile, so it waits only once for slow DNS. Responses name their cluster.
+        let dial = dial.clone().with_resolution(Resolution::LastKnown);
+        Self { config, dial, identity, members: members.collect() }
+    }
+
+    fn peers(&self) -> PeerHttpClient<'_> {
+        PeerHttpClient::new(self.config, &self.dial)
     }
 
     /// Returns the state with which `source` enters a mixed cluster, if a peer uses rafthttp now.
@@ -120,15 +126,16 @@ impl<'a> EtcdCluster<'a> {
         urls.extend(static_list::other_peer_urls(self.config));
         urls.sort();
         urls.dedup();
-        PeerProtocols::probe(self.peers, &self.peers.member_lists_in(self.identity.cluster_id, &urls).await).await
+        PeerProtocols::probe(self.peers(), &self.peers().member_lists_in(self.identity.cluster_id, &urls).await).await
     }
 
     async fn state_of(&self, member: &ListedMember) -> PeerState {
         if member.id == self.identity.member_id {
             return PeerState::Ready;
         }
-        let found = ProcessId::fetch_all(self.peers.dial, &member.peer_urls, self.peers.timeout).await;
-        let listening = member.peer_urls.iter().map(|url| self.peers.is_listening(url));
+        let peers = self.peers();
+        let found = ProcessId::fetch_all(peers.dial, &member.peer_urls, peers.timeout).await;
+        let listening = member.peer_urls.iter().map(|url| peers.is_listening(url));
         if found.iter().any(|process| process.cluster_id == self.identity.cluster_id) {
             PeerState::Ready
         } else if found.is_empty() && futures::future::join_all(listening).await.contains(&true) {
