@@ -26,7 +26,7 @@ pub struct Timing {
     pub ping: Duration,
     /// Interval between pings that only keep a connection open. etcd pings its streams about as often.
     pub keepalive: Duration,
-    /// How long an unresponsive peer keeps its reserve connection.
+    /// How long an unresponsive peer keeps its reserve connection, or in a mixed cluster its streams.
     pub reserve: Duration,
     /// A snapshot transfer is aborted after this long without progress.
     pub snapshot_stall: Duration,

@@ -58,7 +58,7 @@ async fn san_verification_accepts_known_address_while_dns_is_down() {
 #[tokio::test]
 #[ignore = "needs root, tools"]
 async fn isolated_member_of_mixed_cluster_rejoins_although_certificates_have_expired() {
-    assert_served("unfinalized expired-certificates isolate-leader").await;
+    assert_served("etcd-leader expired-certificates partial-partition isolate-leader").await;
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
@@ -31,8 +31,6 @@ pub struct Client {
     urls: Mutex<Vec<String>>,
     /// With the time of their last use.
     idle: Mutex<Vec<(Connection, Instant)>>,
-    /// Empty while a probe on it awaits its response.
-    reserve: Mutex<Option<Connection>>,
 }
 
 /// Closes when it is dropped, even during a response.
@@ -45,7 +43,7 @@ pub struct Connection {
 
 impl Client {
     pub fn new(local: Arc<Local>, peer_id: u64, urls: &[String]) -> Self {
-        Self { local, peer_id, urls: Mutex::new(urls.to_vec()), idle: Mutex::default(), reserve: Mutex::default() }
+        Self { local, peer_id, urls: Mutex::new(urls.to_vec()), idle: Mutex::default() }
     }
 
     pub fn set_urls(&self, urls: &[String]) {
@@ -69,43 +67,18 @@ impl Client {
             Some(connection) => connection,
             None => self.connect().await?,
         };
-        let outcome = self.exchange(&mut connection, request, self.local.options.timing.inactivity).await;
+        let exchange = async {
+            let response = self.send(&mut connection, request).await?;
+            let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await?;
+            Ok((body, connection.requests.ready().await.is_ok()))
+        };
+        let outcome = timeout(self.local.options.timing.inactivity, exchange).await.unwrap_or(Err(Error::Timeout));
         match &outcome {
             Ok((_, true)) => self.keep(connection),
             Ok((_, false)) | Err(Error::Status { .. }) => {}
             Err(_) => self.discard(connection),
         }
         outcome.map(|(body, _)| body)
-    }
-
-    /// Opens the reserve connection, or keeps it alive. It outlasts a pause or partition in which the others time out.
-    pub async fn probe_reserve(&self, probe: Request<Body>) -> Result<(), Error> {
-        let mut connection = match self.take_reserve() {
-            Some(connection) => connection,
-            None => self.connect().await?,
-        };
-        let (_, is_open) = self.exchange(&mut connection, probe, self.local.options.timing.reserve).await?;
-        *self.reserve.lock() = is_open.then_some(connection);
-        Ok(())
-    }
-
-    pub fn take_reserve(&self) -> Option<Connection> {
-        self.reserve.lock().take().filter(|connection| connection.requests.is_ready())
-    }
-
-    /// Returns the response's body, and whether the connection is still open.
-    async fn exchange(
-        &self,
-        connection: &mut Connection,
-        request: Request<Body>,
-        limit: Duration,
-    ) -> Result<(Bytes, bool), Error> {
-        let exchange = async {
-            let response = self.send(connection, request).await?;
-            let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await?;
-            Ok((body, connection.requests.ready().await.is_ok()))
-        };
-        timeout(limit, exchange).await?
     }
 
     /// Tries all URLs. Reports the first one's error, because the others are fallbacks.

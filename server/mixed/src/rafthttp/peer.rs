@@ -2,10 +2,11 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use axum::body::Body;
-use bytes::BytesMut;
+use axum::body::{Body, BodyDataStream};
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt;
 use http::Request;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -59,15 +60,11 @@ struct State {
     has_full_disk: bool,
     /// The streams to the peer by [`Stream`], each with the server that requested it.
     streams: [Option<(queue::Sender, Server)>; 2],
-    /// etcd's streams while it is unresponsive. They stay open, because it may be unable to request new ones.
+    /// The streams while the peer is unresponsive. They stay open, because it may be unable to request new ones.
     suspended: [Option<(queue::Sender, Server)>; 2],
 }
 
 impl State {
-    fn suspend_streams(&mut self) {
-        self.suspended = std::mem::take(&mut self.streams).map(|open| open.filter(|(_, server)| !server.is_quorate));
-    }
-
     fn resume_streams(&mut self) {
         for (stream, suspended) in self.streams.iter_mut().zip(&mut self.suspended) {
             *stream = stream.take().or(suspended.take());
@@ -166,13 +163,7 @@ impl Peer {
     async fn run(self: Arc<Self>, posts: [queue::Receiver; 3]) {
         tracing::info!(remote_peer_id = hex(self.id), "started remote peer");
         let posts = futures::future::join_all(posts.map(|queue| self.post_all(queue)));
-        let tasks = futures::future::join5(
-            self.read(Stream::Message),
-            self.read(Stream::Append),
-            posts,
-            self.probe(),
-            self.keep_reserve(),
-        );
+        let tasks = futures::future::join4(self.read(Stream::Message), self.read(Stream::Append), posts, self.probe());
         self.stop.run_until_cancelled(tasks).await;
         // After finalization, the native transport reports this metric.
         if self.state.lock().active_since.take().is_some() && !self.local.stop.is_cancelled() {
@@ -182,22 +173,16 @@ impl Peer {
     }
 
     /// Keeps a stream from the peer open. The message stream alone decides whether the peer is active.
-    async fn read(&self, stream: Stream) {
+    async fn read(self: &Arc<Self>, stream: Stream) {
         let timing = self.local.options.timing;
         let mut backoff = Backoff::new(timing.heartbeat / 20, timing.rpc);
         // Separate, so that a refused connection during the peer's restart doesn't hide what the peer then responds.
         let (connect_warnings, response_warnings) = (Throttle::default(), Throttle::default());
         loop {
             let mut opened = None;
-            // An expired certificate prevents new connections. The message stream alone can carry all messages.
-            let reserve = || (stream == Stream::Message).then(|| self.client.take_reserve()).flatten();
-            let connected = match self.client.connect().await {
-                Ok(connection) => Ok((connection, timing.inactivity)),
-                Err(error) => reserve().map(|connection| (connection, timing.reserve)).ok_or(error),
-            };
-            let (error, warnings) = match connected {
-                Ok((mut connection, idle_timeout)) => {
-                    let Err(error) = match self.request_stream(stream, &mut connection, idle_timeout).await {
+            let (error, warnings) = match self.client.connect().await {
+                Ok(mut connection) => {
+                    let Err(error) = match self.request_stream(stream, &mut connection).await {
                         Ok(frames) => {
                             opened = Some(Instant::now());
                             match stream {
@@ -227,19 +212,49 @@ impl Peer {
     }
 
     async fn request_stream(
-        &self,
+        self: &Arc<Self>,
         stream: Stream,
         connection: &mut Connection,
-        idle_timeout: Duration,
     ) -> Result<frame::Reader, Error> {
         let timing = self.local.options.timing;
         let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
         let response = timeout(timing.fetch, self.client.send(connection, request)).await??;
         self.set_server(self.local.identify(response.headers())?);
-        Ok(frame::Reader::new(response.into_body(), idle_timeout, self.meter.clone()))
+        let state = (self.clone(), response.into_body().into_data_stream());
+        let chunks = futures::stream::unfold(state, move |(peer, mut body)| async move {
+            Some((peer.next_chunk(stream, &mut body).await?, (peer, body)))
+        });
+        Ok(frame::Reader::new(Body::from_stream(chunks.fuse()), timing.reserve, self.meter.clone()))
+    }
+
+    /// Ends a silent stream only once a new connection succeeds, which an expired certificate may prevent.
+    async fn next_chunk(&self, stream: Stream, body: &mut BodyDataStream) -> Option<Result<Bytes, axum::Error>> {
+        let timing = self.local.options.timing;
+        if let Ok(chunk) = timeout(timing.inactivity, body.next()).await {
+            return chunk;
+        }
+        if stream == Stream::Message {
+            self.on_inactive(&Error::Timeout);
+        }
+        let reachable = async {
+            let mut backoff = Backoff::new(timing.heartbeat / 20, timing.rpc);
+            while self.client.connect().await.is_err() {
+                let _ = timeout(backoff.next_delay(), self.redial[stream as usize].notified()).await;
+            }
+        };
+        let chunk = tokio::select! {
+            biased;
+            chunk = body.next() => chunk?,
+            () = Box::pin(reachable) => return None,
+        };
+        if stream == Stream::Message && chunk.is_ok() {
+            self.on_active();
+        }
+        Some(chunk)
     }
 
     async fn read_messages(&self, mut frames: frame::Reader) -> Result<Infallible, Error> {
+        self.state.lock().has_full_disk = false;
         self.on_active();
         loop {
             let message = frames.message().await?;
@@ -260,7 +275,7 @@ impl Peer {
 
     fn on_active(&self) {
         let mut state = self.state.lock();
-        (state.active_since, state.has_full_disk) = (Some(Instant::now()), false);
+        state.active_since = Some(Instant::now());
         state.resume_streams();
         drop(state);
         self.activated.notify_one();
@@ -269,10 +284,13 @@ impl Peer {
     }
 
     fn on_inactive(&self, error: &Error) {
-        self.state.lock().active_since = None;
+        if self.state.lock().active_since.take().is_none() {
+            return;
+        }
         if matches!(error, Error::Timeout) {
             // The other connections are probably dead too, and TCP takes minutes to notice.
-            self.state.lock().suspend_streams();
+            let mut state = self.state.lock();
+            state.suspended = std::mem::take(&mut state.streams);
             self.unresponsive.notify_waiters();
         }
         self.local.options.observer.active(self.id, false);
@@ -308,15 +326,6 @@ impl Peer {
             {
                 options.observer.round_trip(self.id, started.elapsed());
             }
-        }
-    }
-
-    async fn keep_reserve(&self) {
-        while let Ok(probe) = Request::get(routes::PROBING_PATH).body(Body::empty()) {
-            if let Err(error) = self.client.probe_reserve(probe).await {
-                tracing::debug!(remote_peer_id = hex(self.id), %error, "failed to probe the reserve connection");
-            }
-            sleep(self.local.options.timing.keepalive).await;
         }
     }
 
