@@ -216,7 +216,8 @@ impl Cluster {
         self.unfrozen(at, async |_| delete().map_err(Error::io(format!("removing {}", directory.display())))).await
     }
 
-    async fn unfrozen(
+    /// Lets `work` write to a data volume that may be frozen.
+    pub async fn unfrozen(
         &mut self,
         at: usize,
         work: impl AsyncFnOnce(&mut Self) -> Result<(), Error>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::clients::Probe;
-use super::report::{Report, Resource, Stage, StageReport};
+use super::report::{Availability, Report, Resource, Stage, StageReport};
 use super::trial::{Condition, Deployment, Event, Trial, Workload};
 
 /// Each symptom with its figures.
@@ -30,6 +30,9 @@ impl Symptom {
         if let Stage::During(event) | Stage::After(event) = stage { Some(event) } else { None }
     }
 }
+
+/// Some probes send so few requests that one or two failures are a large share.
+const MIN_FAILURES: usize = 3;
 
 type Ratios = RangeInclusive<f64>;
 
@@ -94,25 +97,54 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
 fn unavailability(trial: &Trial, etcd: &StageReport, ours: &StageReport) -> Option<String> {
     // Two elections can differ by an election timeout.
     let margin = if trial.has(Deployment::LongTimeouts) { 6.0 } else { 2.0 };
-    ours.probes.iter().rev().find_map(|(probe, own)| {
-        // etcd's watches go on while it shuts down or works off old writes, although the member doesn't serve.
-        let writes = (probe.name == "watch").then(|| Probe { name: "writes".into(), ..probe.clone() });
-        let controls = writes.iter().chain([probe]).filter_map(|probe| etcd.probes.get(probe));
-        let control = controls.max_by(|a, b| a.outage_seconds.total_cmp(&b.outage_seconds));
-        let control = control.filter(|control| control.is_served && control.failed < 0.5)?;
-        let is_longer = own.outage_seconds > 1.5 * control.outage_seconds + margin + 1.0;
-        let fails_more = own.failed > control.failed + 0.15
-            && own.failed * ours.seconds() > 1.5 * control.failed * etcd.seconds() + margin;
-        let [figures, control] = [own, control]
-            .map(|side| format!("an outage of {:.1} s, {:.0} % failed", side.outage_seconds, side.failed * 100.0));
-        (is_longer || fails_more).then(|| format!("{probe}: {figures}; etcd: {control}. {}", own.last_error))
+    let is_longer =
+        |own: &Availability, control: &Availability| own.outage_seconds > 1.5 * control.outage_seconds + margin + 1.0;
+    let fails_more = |own: &Availability, control: &Availability| {
+        own.failures >= MIN_FAILURES
+            && own.failed > control.failed + 0.15
+            && own.failed * ours.seconds() > 1.5 * control.failed * etcd.seconds() + margin
+    };
+    let longer = ranked(etcd, ours, |side| side.outage_seconds).find(|(_, own, control)| is_longer(own, control));
+    let (probe, own, control) =
+        longer.or_else(|| ranked(etcd, ours, |side| side.failed).find(|(_, own, control)| fails_more(own, control)))?;
+    let [figures, control] = [own, control]
+        .map(|side| format!("an outage of {:.1} s, {:.0} % failed", side.outage_seconds, side.failed * 100.0));
+    Some(format!("{probe}: {figures}; etcd: {control}. {}", own.last_error))
+}
+
+/// Pairs our best member with etcd's best, and so on, for each kind of request. Chance decides which member leads, and
+/// so which members a fault affects. Where etcd didn't serve, our worst members get no pair.
+fn ranked<'a>(
+    etcd: &'a StageReport,
+    ours: &'a StageReport,
+    measure: fn(&Availability) -> f64,
+) -> impl Iterator<Item = (&'a Probe, &'a Availability, &'a Availability)> {
+    let mut kinds = BTreeMap::<_, Vec<_>>::new();
+    for (probe, own) in &ours.probes {
+        kinds.entry((&probe.name, probe.target != "all")).or_default().push((probe, own));
+    }
+    kinds.into_values().rev().flat_map(move |mut probes| {
+        let mut controls: Vec<_> = probes.iter().filter_map(|(probe, _)| control(etcd, probe)).collect();
+        controls.sort_by(|a, b| measure(a).total_cmp(&measure(b)));
+        probes.sort_by(|(_, a), (_, b)| measure(a).total_cmp(&measure(b)));
+        probes.into_iter().zip(controls).map(|((probe, own), control)| (probe, own, control))
     })
+}
+
+/// Returns etcd's figures for a probe that it served.
+fn control<'a>(etcd: &'a StageReport, probe: &Probe) -> Option<&'a Availability> {
+    // etcd's watches go on while it shuts down or works off old writes, although the member doesn't serve.
+    let writes = (probe.name == "watch").then(|| Probe { name: "writes".into(), ..probe.clone() });
+    let controls = writes.iter().chain([probe]).filter_map(|probe| etcd.probes.get(probe));
+    let control = controls.max_by(|a, b| a.outage_seconds.total_cmp(&b.outage_seconds));
+    control.filter(|control| control.is_served && control.failed < 0.5)
 }
 
 fn allowed_elections(trial: &Trial, etcd: &StageReport) -> u64 {
     // Quorate moves leadership away from these disks, by design.
     let disks = [Condition::HungLeaderDisk, Condition::HungFollowerDisk, Condition::NearlyFullDisks];
-    3 * etcd.elections + u64::from(disks.into_iter().any(|condition| trial.has(condition)))
+    let has_bad_disk = trial.has(Event::FillDisk) || disks.into_iter().any(|condition| trial.has(condition));
+    3 * etcd.elections + u64::from(has_bad_disk)
 }
 
 fn allowance(resource: Resource, etcd: u64) -> u64 {
@@ -144,12 +176,14 @@ fn sum(metrics: &str, name: &str) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::report::Availability;
 
     fn report(outage_seconds: f64, failed: f64, is_served: bool) -> Report {
-        let probe = Probe { target: "all".into(), name: "writes".into() };
-        let availability = Availability { outage_seconds, failed, is_served, last_error: String::new() };
-        let stage = StageReport { span: 0.0..10.0, elections: 1, probes: [(probe, availability)].into() };
+        of_members([Availability { outage_seconds, failed, failures: 9, is_served, last_error: String::new() }])
+    }
+
+    fn of_members(members: impl IntoIterator<Item = Availability>) -> Report {
+        let probes = (0..).map(|at| Probe { target: format!("m{at}"), name: "writes".into() });
+        let stage = StageReport { span: 0.0..10.0, elections: 1, probes: probes.zip(members).collect() };
         Report { stages: [(Stage::Conditions, stage)].into(), ..Report::default() }
     }
 
@@ -175,5 +209,16 @@ mod tests {
         });
         assert_eq!(symptoms(&etcd, &ours), [Symptom::Metric(name)]);
         assert_eq!(symptoms(&etcd, &etcd), []);
+    }
+
+    #[test]
+    fn only_the_number_of_affected_members_counts() {
+        let member =
+            |outage_seconds| Availability { outage_seconds, is_served: outage_seconds < 10.0, ..Default::default() };
+        let cluster = |outages: [f64; 3]| of_members(outages.map(member));
+        for etcd in [[9.0, 1.0, 1.0], [10.0, 1.0, 1.0]].map(cluster) {
+            assert_eq!(symptoms(&etcd, &cluster([1.0, 1.0, 10.0])), []);
+            assert_eq!(symptoms(&etcd, &cluster([1.0, 9.0, 9.0])), [Symptom::Unavailable(Stage::Conditions)]);
+        }
     }
 }

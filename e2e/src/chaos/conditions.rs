@@ -6,6 +6,8 @@ use super::cluster::{Cluster, LEADER};
 use super::trial::Condition;
 use crate::Error;
 
+pub const NEARLY_FULL_FREE_BYTES: u64 = 150 << 20;
+
 pub async fn set_all(cluster: &mut Cluster, is_on: bool) -> Result<(), Error> {
     for condition in cluster.trial.clone().conditions() {
         for at in 0..cluster.members.len() {
@@ -35,7 +37,7 @@ async fn set(cluster: &mut Cluster, at: usize, condition: Condition, is_on: bool
                 cluster.frozen = if is_on { Some((at, member.data_volume.freeze()?)) } else { None };
             }
         }
-        Condition::NearlyFullDisks if is_on => member.data_volume.fill_except(150 << 20)?,
+        Condition::NearlyFullDisks if is_on => member.data_volume.fill_except(NEARLY_FULL_FREE_BYTES)?,
         Condition::NearlyFullDisks => member.data_volume.free()?,
         // That member would stall at random, and Quorate would be blamed.
         Condition::ColdPageCache if cluster.trial.etcd_voter() == Some(at) => {}

@@ -7,6 +7,7 @@ use rustix::process::Signal;
 
 use super::clients::Clients;
 use super::cluster::{Cluster, FOLLOWER, LEADER};
+use super::conditions::NEARLY_FULL_FREE_BYTES;
 use super::trial::Event::{self, *};
 use super::trial::{Condition, Deployment};
 use crate::Error;
@@ -24,7 +25,7 @@ impl Event {
     /// Returns the member that can't serve until [`end`]. Events without one need no [`end`].
     pub(super) fn victim(self) -> Option<usize> {
         match self {
-            KillLeader | StopLeader | PauseLeader | IsolateLeader | LateDelivery => Some(LEADER),
+            KillLeader | StopLeader | PauseLeader | IsolateLeader | LateDelivery | FillDisk => Some(LEADER),
             PartialPartition | SendSnapshot | LoseWal => Some(FOLLOWER),
             RestartFollower | RestartAll | TransferLeadership | AddMember | ReplaceLeader | Swap | Compact
             | Defragment | SaveSnapshot | ExceedQuota => None,
@@ -47,6 +48,7 @@ pub async fn begin(event: Event, cluster: &mut Cluster, clients: &Clients) -> Re
         }
         PartialPartition => cluster.machines.drop_packets(LEADER, FOLLOWER).await?,
         LateDelivery => delay_leader(cluster, Duration::from_secs(3)),
+        FillDisk => cluster.unfrozen(LEADER, async |cluster| fill_disk(cluster, LEADER)).await?,
         RestartFollower => {
             cluster.stop(FOLLOWER).await?;
             if cluster.trial.has(Deployment::HostNames) {
@@ -91,11 +93,28 @@ pub async fn end(event: Event, victim: usize, cluster: &mut Cluster) -> Result<(
             }
         }
         LateDelivery => delay_leader(cluster, Duration::ZERO),
+        FillDisk => cluster.unfrozen(victim, async |cluster| free_disk(cluster, victim)).await?,
         LoseWal => cluster.replace(victim).await?,
         _ => cluster.restart(victim).await?,
     }
     cluster.members[victim].is_excluded = false;
     Ok(())
+}
+
+fn fill_disk(cluster: &Cluster, at: usize) -> Result<(), Error> {
+    let volume = &cluster.members[at].data_volume;
+    // Allocating is faster than writing, but fails if the member takes some of the space meanwhile.
+    volume.fill_except(16 << 20)?;
+    volume.fill()
+}
+
+fn free_disk(cluster: &Cluster, at: usize) -> Result<(), Error> {
+    let volume = &cluster.members[at].data_volume;
+    if cluster.trial.has(Condition::NearlyFullDisks) {
+        volume.fill_except(NEARLY_FULL_FREE_BYTES)
+    } else {
+        volume.free()
+    }
 }
 
 fn delay_leader(cluster: &Cluster, by: Duration) {

@@ -61,14 +61,22 @@ pub struct Availability {
     pub outage_seconds: f64,
     /// The share of requests that failed.
     pub failed: f64,
+    pub failures: usize,
     /// Whether a request that was sent in the stage also succeeded in it, and none has failed since.
     pub is_served: bool,
     pub last_error: String,
 }
 
+impl Report {
+    pub(super) fn record_usage(&mut self, resource: Resource, used: u64) {
+        let peak = self.peaks.entry(resource).or_default();
+        *peak = used.max(*peak);
+    }
+}
+
 impl StageReport {
     /// `samples` are in the order in which they returned.
-    pub(super) fn new(span: Range<f64>, samples: &[Sample]) -> Self {
+    pub(super) fn new(span: Range<f64>, samples: &[&Sample]) -> Self {
         let term_at = |time| {
             let known = || samples.iter().filter(|sample| sample.term > 0);
             known().rfind(|sample| sample.returned < time).or(known().next()).map_or(0, |sample| sample.term)
@@ -103,6 +111,7 @@ impl Availability {
         Self {
             outage_seconds: times.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max),
             failed: errors.len() as f64 / sent().count().max(1) as f64,
+            failures: errors.len(),
             is_served: latest.is_some_and(|sample| sample.error.is_none()),
             last_error: errors.last().map(|error| error.replace('\n', "; ")).unwrap_or_default(),
         }
@@ -141,7 +150,7 @@ impl fmt::Display for Report {
         stages.sort_by(|(_, a), (_, b)| a.span.start.total_cmp(&b.span.start));
         for (stage, StageReport { span, elections, probes }) in stages {
             writeln!(f, "{stage}, {:.1} to {:.1} s: {elections} elections", span.start, span.end)?;
-            for (probe, Availability { outage_seconds, failed, is_served, last_error }) in probes {
+            for (probe, Availability { outage_seconds, failed, is_served, last_error, .. }) in probes {
                 if *failed > 0.0 || *outage_seconds > 2.5 {
                     let (percent, state) = (failed * 100.0, if *is_served { "" } else { ", not served" });
                     writeln!(f, "  {probe}: outage {outage_seconds:.1} s{state}, {percent:.0} % failed {last_error}")?;
@@ -166,7 +175,7 @@ mod tests {
         let samples =
             requests.map(|(sent, returned, error, term)| Sample { probe: probe.clone(), sent, returned, error, term });
         let figures = |span| {
-            let stage = StageReport::new(span, &samples);
+            let stage = StageReport::new(span, &samples.each_ref());
             (stage.probes[&probe].outage_seconds, stage.probes[&probe].is_served, stage.elections)
         };
         assert_eq!(figures(0.0..6.0), (5.0, false, 0));

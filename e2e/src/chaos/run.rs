@@ -1,5 +1,6 @@
 //! Runs a trial on one server, stage by stage.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -89,10 +90,11 @@ impl Run<'_> {
             if trial.has(Event::ExceedQuota) { events::reclaim_space(cluster, clients).await } else { Ok(()) }
         })
         .await?;
-        let lines = logs(self.cluster).zip(earlier_lines).map(|(log, earlier)| log.lines().count() - earlier);
-        self.report.peaks.insert(Resource::LogLines, lines.max().unwrap_or(0) as u64);
-        let computations = logs(self.cluster).map(|log| log.matches("a long computation delayed").count());
-        self.report.peaks.insert(Resource::LongComputations, computations.max().unwrap_or(0) as u64);
+        for (log, earlier) in logs(self.cluster).zip(earlier_lines) {
+            self.report.record_usage(Resource::LogLines, (log.lines().count() - earlier) as u64);
+            self.report
+                .record_usage(Resource::LongComputations, log.matches("a long computation delayed").count() as u64);
+        }
         self.check().await;
         Ok(())
     }
@@ -146,15 +148,10 @@ impl Run<'_> {
                 running.and_then(|running| ResourceUsage::from_pid(running.process.pid()).ok()).unwrap_or_default();
             let volumes = member.wal_volume.iter().chain([&member.data_volume]);
             let disk_bytes = volumes.map(|volume| volume.used_bytes()).sum::<Result<u64, _>>()?;
-            for (resource, used) in [
-                (Resource::Exits, member.exits),
-                (Resource::Threads, usage.threads),
-                (Resource::MemoryMib, usage.anonymous_bytes >> 20),
-                (Resource::DiskMib, disk_bytes >> 20),
-            ] {
-                let peak = self.report.peaks.entry(resource).or_default();
-                *peak = used.max(*peak);
-            }
+            self.report.record_usage(Resource::Exits, member.exits);
+            self.report.record_usage(Resource::Threads, usage.threads);
+            self.report.record_usage(Resource::MemoryMib, usage.anonymous_bytes >> 20);
+            self.report.record_usage(Resource::DiskMib, disk_bytes >> 20);
         }
         Ok(())
     }
@@ -190,17 +187,21 @@ impl Run<'_> {
 
 impl Observed {
     fn report(&self, trial: &Trial, samples: &[Sample]) -> StageReport {
-        let mut samples: Vec<Sample> =
-            samples.iter().filter(|sample| self.targets.contains(&sample.probe.target)).cloned().collect();
+        let has_error = |sample: &Sample, text| sample.error.as_ref().is_some_and(|error| error.contains(text));
         // How long a new member stays a learner depends on when `member promote` is retried.
-        samples
-            .retain(|sample| !sample.error.as_ref().is_some_and(|error| error.contains("not supported for learner")));
+        let counts = |sample: &&Sample| {
+            self.targets.contains(&sample.probe.target) && !has_error(sample, "not supported for learner")
+        };
+        let mut samples: Vec<Cow<'_, Sample>> = samples.iter().filter(counts).map(Cow::Borrowed).collect();
         // Quorate refuses puts on nearly full disks, by design: it keeps the space for deletes and compactions.
         if trial.has(Condition::NearlyFullDisks) && self.stage != Stage::Recovery {
             samples.retain(|sample| sample.probe.name != "watch");
-            samples.iter_mut().for_each(|sample| drop(sample.error.take_if(|error| error.contains(events::NO_SPACE))));
+            samples
+                .iter_mut()
+                .filter(|sample| has_error(sample, events::NO_SPACE))
+                .for_each(|sample| sample.to_mut().error = None);
         }
-        StageReport::new(self.span.clone(), &samples)
+        StageReport::new(self.span.clone(), &samples.iter().map(Cow::as_ref).collect::<Vec<_>>())
     }
 }
 

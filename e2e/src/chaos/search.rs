@@ -12,7 +12,7 @@ use super::side_by_side::SideBySide;
 use super::trial::{Trial, Word};
 
 /// How often a difference must show again.
-const REPEATS: usize = 3;
+const REPEATS: usize = 4;
 /// After this many failures of the harness, the host is unlikely to support it.
 const MAX_ERRORS: usize = 5;
 

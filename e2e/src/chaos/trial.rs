@@ -122,6 +122,8 @@ pub enum Event {
     PartialPartition,
     /// Data to and from the leader arrives 3 s late.
     LateDelivery,
+    /// Another program fills the leader's data volume, and frees it later.
+    FillDisk,
     /// A follower restarts, with a new address if it has a host name.
     RestartFollower,
     /// All members get SIGKILL, and start again at once.
