@@ -25,11 +25,12 @@ pub fn accept(service: &Service, request: Request<Incoming>) -> Result<Response<
     if has_appends {
         append::check_acknowledged(&raft, &metadata)?;
     }
+    let has_pings = request.headers().contains_key(PINGS_HEADER);
     tokio::spawn(async move {
         let Ok(upgraded) = hyper::upgrade::on(request).await else { return };
         let connection = Box::new(TokioIo::new(upgraded));
         let served = match has_appends {
-            true => PeerHandler(&raft).serve_framed_appends(from, connection).await,
+            true => PeerHandler(&raft).serve_framed_appends(from, connection, has_pings).await,
             false => PeerHandler(&raft).serve_framed_calls(from, connection).await,
         };
         if let Err(error) = served {

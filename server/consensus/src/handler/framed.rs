@@ -23,11 +23,15 @@ use crate::transport::framed::{Connection, split};
 const MAX_BUFFERED_RESPONSES: usize = MAX_RPCS_IN_FLIGHT / 4;
 
 impl PeerHandler<'_> {
-    /// Serves a leader's appends until the connection ends or one is rejected.
-    pub async fn serve_framed_appends(self, from: u64, connection: Connection) -> io::Result<()> {
+    /// Serves a leader's appends until the connection ends or one is rejected. Earlier releases send no pings, so their
+    /// silence doesn't end it.
+    pub async fn serve_framed_appends(self, from: u64, connection: Connection, has_pings: bool) -> io::Result<()> {
         let (reader, writer) = split::<AppendRequest, AppendResponseFrame>(connection);
         let reader = reader.inspect_err(self.failure_counter(from));
-        let reader = until_silent(reader, self.0.local().transport.timing());
+        let reader = match has_pings {
+            true => until_silent(reader, self.0.local().transport.timing()).left_stream(),
+            false => reader.right_stream(),
+        };
         let reader = reader.try_filter(|append| ready(!is_ping(append)));
         // Whether each append in openraft's bounded pipeline gets a response.
         let wanted = Arc::new(Mutex::new(VecDeque::new()));
@@ -125,10 +129,8 @@ mod tests {
         member.prepare_read(true).await.unwrap();
         let responses = framed::appends::send(Box::new(ours), futures::stream::iter(appends), reported, TEST_TIMEOUT)
             .map(Result::unwrap);
-        let (count, served) = tokio::join!(
-            responses.count(),
-            PeerHandler(&member).serve_framed_appends(crate::testing::PEER_ID, Box::new(theirs))
-        );
+        let (count, served) =
+            tokio::join!(responses.count(), PeerHandler(&member).serve_framed_appends(PEER_ID, Box::new(theirs), true));
         served.unwrap();
         assert_eq!(count, 2);
         assert!(demand.borrow().has_readers);
@@ -151,6 +153,21 @@ mod tests {
         };
         let ((), served) = tokio::join!(calls, PeerHandler(&member).serve_framed_calls(PEER_ID, Box::new(theirs)));
         assert_eq!(served.unwrap_err().to_string(), PeerError::Removed.to_string());
+        member.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn silence_ends_appends_only_if_leader_sends_pings() {
+        let fixture = Fixture::new();
+        let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID, 3])).await;
+        tokio::time::pause();
+        for has_pings in [true, false] {
+            let (_ours, theirs) = tokio::io::duplex(64);
+            let served = PeerHandler(&member).serve_framed_appends(PEER_ID, Box::new(theirs), has_pings);
+            let ended = tokio::time::timeout(4 * member.local().transport.timing().inactivity, served).await;
+            assert_eq!(ended.is_ok(), has_pings);
+        }
+        tokio::time::resume();
         member.shutdown().await;
     }
 }

@@ -33,7 +33,7 @@ use super::wire::MAX_MESSAGE_BYTES;
 
 /// The value of the `Upgrade` header.
 pub const PROTOCOL: &str = "quorate-framed/2";
-/// Set on the upgrade response of a member that accepts pings between appends.
+/// Set on the upgrade request and response by members that send and accept pings between appends.
 pub const PINGS_HEADER: &str = "x-quorate-pings";
 pub const APPENDS_PATH: &str = "/quorate/framed/appends";
 pub const CALLS_PATH: &str = "/quorate/framed/calls";
@@ -102,6 +102,7 @@ impl Transport {
             .header(HOST, address.uri().authority().map_or("", http::uri::Authority::as_str))
             .header(CONNECTION, "upgrade")
             .header(UPGRADE, PROTOCOL)
+            .header(PINGS_HEADER, 1)
             .body(Empty::<Bytes>::new())?;
         let (metadata, ..) = self.append_stream_request(target, ()).into_parts();
         request.headers_mut().extend(metadata.into_headers());
