@@ -96,7 +96,8 @@ impl Raft {
     pub(super) fn tick_leader(&mut self) {
         self.send_heartbeats();
         let (Role::Leader(leader), timeout) = (&mut self.role, self.settings.election_ticks) else { return };
-        let has_quorum = leader.reached_by_quorum(|progress| progress.idle_ticks < timeout);
+        // etcd checks once per election timeout, and so steps down after one and a half on average.
+        let has_quorum = leader.reached_by_quorum(|progress| progress.idle_ticks < timeout + timeout / 2);
         leader.progress.values_mut().for_each(|progress| progress.idle_ticks = progress.idle_ticks.saturating_add(1));
         if let Some(transfer) = &mut leader.transfer {
             // The request to campaign may have been lost.
