@@ -62,21 +62,23 @@ impl Acceptor {
             let start =
                 LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(normalize_eof)?;
             start.client_hello().server_name().unwrap_or_default().clone_into(&mut server_name);
-            let accepting = {
-                // The semaphore is never closed.
-                let _permit = self.signing.acquire().await.ok();
-                let accepting = start.into_stream(self.config.current().await);
-                // Yield while holding the signing permit, so that other tasks, such as Raft heartbeats, can run between
-                // batches of handshakes. Otherwise a single-threaded runtime would release each permit at once and
-                // never reach the limit.
-                tokio::task::yield_now().await;
-                accepting
-            };
+            let config = self.config.current().await;
+            let accepting = self.sign(|| start.into_stream(config)).await;
             accepting.await
         });
         let done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
         let done = done.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out")));
         done.map_err(|error| HandshakeError { server_name, error })
+    }
+
+    async fn sign<T>(&self, work: impl FnOnce() -> T) -> T {
+        // The semaphore is never closed.
+        let _permit = self.signing.acquire().await.ok();
+        let signed = work();
+        // Yield while holding the permit, so that other tasks, such as Raft heartbeats, can run between batches of
+        // handshakes. Otherwise a single-threaded runtime would release each permit at once and never reach the limit.
+        tokio::task::yield_now().await;
+        signed
     }
 }
 
@@ -125,7 +127,6 @@ fn load_config(settings: &Settings) -> Result<ServerConfig, Error> {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
-    use std::pin::pin;
 
     use futures::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -185,20 +186,15 @@ mod tests {
     /// Without the yield, a single-threaded runtime would sign all pending handshakes before it handles a Raft
     /// heartbeat.
     #[tokio::test]
-    async fn handshake_yields_while_holding_signing_permit() {
+    async fn signatures_are_computed_in_batches() {
         let dir = tempfile::tempdir().unwrap();
-        let (connector, acceptor) = both_sides(dir.path());
-        let (near, far) = tokio::io::duplex(16 << 10);
-        let mut opening = pin!(connector.connect("member.test", near));
-        let mut accepting = pin!(acceptor.accept(far));
-        // The client sends its ClientHello, and the server signs the response.
-        while acceptor.signing.available_permits() == SIGNING_PERMITS {
-            assert!(opening.as_mut().now_or_never().is_none() && accepting.as_mut().now_or_never().is_none());
-            tokio::task::yield_now().await;
-        }
-        let (opened, accepted) = futures::future::join(opening, accepting).await;
-        assert!(opened.is_ok() && accepted.is_ok());
-        assert_eq!(acceptor.signing.available_permits(), SIGNING_PERMITS);
+        let ((_, acceptor), signed) = (both_sides(dir.path()), std::cell::Cell::new(0));
+        let handshakes = (0..2 * SIGNING_PERMITS).map(|_| acceptor.sign(|| signed.set(signed.get() + 1)));
+        let mut all = futures::future::join_all(handshakes);
+        assert!((&mut all).now_or_never().is_none());
+        assert_eq!(signed.get(), SIGNING_PERMITS);
+        all.await;
+        assert_eq!(signed.get(), 2 * SIGNING_PERMITS);
     }
 
     #[tokio::test]

@@ -83,10 +83,8 @@ struct BlockingDrop<T: Send + 'static>(Option<T>);
 
 impl<T: Send + 'static> Drop for BlockingDrop<T> {
     fn drop(&mut self) {
-        if let Some(value) = self.0.take()
-            && tokio::runtime::Handle::try_current().is_ok()
-        {
-            drop(threads::spawn_blocking(move || drop(value)));
+        if let Some(value) = self.0.take() {
+            threads::clean_up(move || drop(value));
         }
     }
 }

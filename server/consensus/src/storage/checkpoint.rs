@@ -80,15 +80,10 @@ impl Drop for OwnedDir {
     fn drop(&mut self) {
         let (disk, path) = (self.disk.clone(), std::mem::take(&mut self.path));
         let prepared = self.prepared.get_mut().take();
-        let clean_up = move || {
+        threads::clean_up(move || {
             drop(prepared);
             remove(&*disk, &path);
-        };
-        // Deleting gigabytes is slow, and must not block a runtime thread that serves heartbeats.
-        match tokio::runtime::Handle::try_current() {
-            Ok(_) => drop(threads::spawn_blocking(clean_up)),
-            Err(_) => clean_up(),
-        }
+        });
     }
 }
 

@@ -18,7 +18,14 @@ use super::probe::probe_within;
 use super::{Traffic, Transport};
 use crate::status::Status;
 
-const TIMED_OUT: &str = "the probe timed out";
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    /// The connection may only be busy.
+    #[error("the probe timed out")]
+    TimedOut,
+    #[error("{0}")]
+    Closed(String),
+}
 
 impl Transport {
     /// Opens and reopens the connections until Raft stops.
@@ -68,9 +75,7 @@ impl Transport {
                 (Traffic::Log, &log),
                 (Traffic::Snapshot, &log),
             ];
-            // After a timeout, the connection may only be busy.
-            let closed =
-                results.into_iter().filter(|(_, result)| result.as_ref().is_err_and(|error| error != TIMED_OUT));
+            let closed = results.into_iter().filter(|(_, result)| matches!(result, Err(ProbeError::Closed(_))));
             self.use_reserve(target, route, closed.map(|(traffic, _)| traffic).collect()).await;
             if is_new {
                 // Only the next probe measures the round trip.
@@ -92,20 +97,20 @@ impl Transport {
     }
 
     /// Probes the peer, which makes a closed channel reconnect. Returns the round-trip time.
-    async fn probe_channel(&self, target: u64, traffic: Traffic) -> Result<Duration, String> {
-        let channel = self.own_channel(target, &[], traffic).map_err(|error| error.to_string())?;
+    async fn probe_channel(&self, target: u64, traffic: Traffic) -> Result<Duration, ProbeError> {
+        let channel = self.own_channel(target, &[], traffic).map_err(|error| ProbeError::Closed(error.to_string()))?;
         let started = Instant::now();
         let response = probe_within(self, target, channel, self.timing.inactivity).await;
-        let Err(status) = response.ok_or(TIMED_OUT)? else { return Ok(started.elapsed()) };
+        let Err(status) = response.ok_or(ProbeError::TimedOut)? else { return Ok(started.elapsed()) };
         // Only transport errors have a source. A rejection may come from another process that has taken the member's
         // former address, and would keep the connection open forever.
         if status.source().is_none() {
             self.channels.lock().remove(&(target, traffic));
         }
-        Err(status.message().to_owned())
+        Err(ProbeError::Closed(status.message().to_owned()))
     }
 
-    fn record_probe(&self, target: u64, result: &Result<Duration, String>, was_reachable: bool) {
+    fn record_probe(&self, target: u64, result: &Result<Duration, ProbeError>, was_reachable: bool) {
         match result {
             Ok(took) => {
                 self.activity_log.on_contact(target);

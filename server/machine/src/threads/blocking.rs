@@ -16,6 +16,14 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     Task(spawn_boxed(Box::new(|| Box::new(work()))), PhantomData)
 }
 
+/// Runs the slow part of a `Drop`, such as deleting files, without blocking a runtime thread.
+pub fn clean_up(work: impl FnOnce() + Send + 'static) {
+    match tokio::runtime::Handle::try_current() {
+        Ok(_) => drop(spawn_blocking(work)),
+        Err(_) => work(),
+    }
+}
+
 /// Isn't generic, because tokio would compile six kinds of task for each closure.
 fn spawn_boxed(work: Box<dyn FnOnce() -> Output + Send>) -> JoinHandle<Output> {
     if !is_simulated() {

@@ -17,7 +17,7 @@ mod send_and_sync;
 mod simulated;
 mod worker;
 
-pub use blocking::{Task, spawn_blocking};
+pub use blocking::{Task, clean_up, spawn_blocking};
 pub use checks::{RuntimeChecks, debug_assert_may_block, mark_runtime_threads};
 pub use dedicated::DedicatedThread;
 pub use feed::feed;

@@ -175,7 +175,7 @@ impl Peer {
     /// Keeps a stream from the peer open. The message stream alone decides whether the peer is active.
     async fn read(self: &Arc<Self>, stream: Stream) {
         let timing = self.local.options.timing;
-        let mut backoff = Backoff::new(timing.heartbeat / 20, timing.rpc);
+        let mut backoff = self.redial_backoff();
         // Separate, so that a refused connection during the peer's restart doesn't hide what the peer then responds.
         let (connect_warnings, response_warnings) = (Throttle::default(), Throttle::default());
         loop {
@@ -207,8 +207,18 @@ impl Peer {
             } else if !matches!(error, Error::Finalized) && warnings.allows() {
                 activity_log::log_unhealthy(self.id, error_chain(&error));
             }
-            let _ = timeout(backoff.next_delay(), self.redial[stream as usize].notified()).await;
+            self.wait_to_redial(stream, &mut backoff).await;
         }
+    }
+
+    fn redial_backoff(&self) -> Backoff {
+        let timing = self.local.options.timing;
+        Backoff::new(timing.heartbeat / 20, timing.rpc)
+    }
+
+    /// Returns early if the peer requests a stream, which shows that it is back.
+    async fn wait_to_redial(&self, stream: Stream, backoff: &mut Backoff) {
+        let _ = timeout(backoff.next_delay(), self.redial[stream as usize].notified()).await;
     }
 
     async fn request_stream(
@@ -237,9 +247,9 @@ impl Peer {
             self.on_inactive(&Error::Timeout);
         }
         let reachable = async {
-            let mut backoff = Backoff::new(timing.heartbeat / 20, timing.rpc);
+            let mut backoff = self.redial_backoff();
             while self.client.connect().await.is_err() {
-                let _ = timeout(backoff.next_delay(), self.redial[stream as usize].notified()).await;
+                self.wait_to_redial(stream, &mut backoff).await;
             }
         };
         let chunk = tokio::select! {

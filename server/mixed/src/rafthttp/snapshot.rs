@@ -14,7 +14,7 @@ use futures::StreamExt;
 use http::{Request, StatusCode, header};
 use quorate_consensus::{Direction, SnapshotTransfer};
 use quorate_format::error_chain;
-use quorate_machine::threads::spawn_blocking;
+use quorate_machine::threads::{clean_up, spawn_blocking};
 use quorate_member::data_dir::OUTGOING_PREFIX;
 use quorate_store::PreparedSnapshot;
 use quorate_takeover::snapshot;
@@ -221,10 +221,6 @@ impl TransferDir {
 impl Drop for TransferDir {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
-        let remove = move || drop(std::fs::remove_dir_all(path));
-        match tokio::runtime::Handle::try_current() {
-            Ok(_) => drop(spawn_blocking(remove)),
-            Err(_) => remove(),
-        }
+        clean_up(move || drop(std::fs::remove_dir_all(path)));
     }
 }
