@@ -278,7 +278,7 @@ impl Cluster {
         Ok(health::get((client_address(at).ip(), METRICS_PORT).into(), "/metrics").await?.1)
     }
 
-    async fn wait_until_healthy(&mut self, at: usize) -> Result<(), Error> {
+    pub async fn wait_until_healthy(&mut self, at: usize) -> Result<(), Error> {
         wait::slowly_until(&format!("the health of m{at}"), SET_UP_TIMEOUT, async || {
             self.supervise()?;
             Ok(Check::from_result(health::is_healthy((client_address(at).ip(), METRICS_PORT).into()).await))

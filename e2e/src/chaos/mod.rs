@@ -20,6 +20,7 @@ mod search;
 mod side_by_side;
 mod trial;
 
+pub use cluster::Cluster;
 pub use report::Report;
 pub use run::run;
 pub use search::{Options, Search};

@@ -1,7 +1,7 @@
 //! DNS fault injection: a name server that can be slow or silent. It has only A records.
 
-use std::collections::HashMap;
-use std::net::Ipv4Addr;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,12 +25,14 @@ pub struct NameServer {
 struct State {
     records: HashMap<String, Ipv4Addr>,
     latency: Option<Duration>,
+    /// The clients and their questions since [`NameServer::ignore_repeated_queries`].
+    seen: Option<HashSet<(IpAddr, Vec<u8>)>>,
 }
 
 impl NameServer {
     pub async fn start(address: Ipv4Addr) -> Result<Self, Error> {
         let socket = UdpSocket::bind((address, 53)).await.map_err(Error::io("listening for DNS queries"))?;
-        let state = Arc::new(Mutex::new(State { records: HashMap::new(), latency: Some(Duration::ZERO) }));
+        let state = Arc::new(Mutex::new(State { records: HashMap::new(), latency: Some(Duration::ZERO), seen: None }));
         Ok(Self { task: tokio::spawn(serve(Arc::new(socket), state.clone())), state })
     }
 
@@ -41,6 +43,11 @@ impl NameServer {
     /// With `None`, queries get no response.
     pub fn set_latency(&self, latency: Option<Duration>) {
         self.state.lock().latency = latency;
+    }
+
+    /// From now on, a client gets only one response for each name.
+    pub fn ignore_repeated_queries(&self) {
+        self.state.lock().seen = Some(HashSet::new());
     }
 }
 
@@ -53,8 +60,11 @@ impl Drop for NameServer {
 async fn serve(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
     let mut query = [0; 512];
     while let Ok((length, client)) = socket.recv_from(&mut query).await {
-        let state = state.lock();
-        if let Some((latency, response)) = state.latency.zip(respond(&query[..length], &state.records)) {
+        let mut state = state.lock();
+        let question = query.get(HEADER_BYTES..length).unwrap_or_default();
+        if state.seen.as_mut().is_none_or(|seen| seen.insert((client.ip(), question.to_vec())))
+            && let Some((latency, response)) = state.latency.zip(respond(&query[..length], &state.records))
+        {
             let socket = socket.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(latency).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::chaos::{self, Report};
+use quorate_e2e::chaos::{self, Cluster, Report};
 
 const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -66,6 +66,29 @@ async fn isolated_member_of_mixed_cluster_rejoins_although_certificates_have_exp
 async fn nearly_full_disks_cause_no_repeated_elections_in_mixed_cluster() {
     let report = checked("unfinalized nearly-full-disks").await;
     assert!(report.stages.values().all(|stage| stage.elections <= 3), "{report}");
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
+    let mut cluster = deploy("etcd-leader").await;
+    cluster.transfer_leadership(0).await.unwrap();
+    let term_after_put = async |seconds| {
+        let members = (0..3).map(|at| cluster.machines.member(at).unwrap());
+        members.for_each(|member| member.disk.delay(Duration::from_secs(seconds)));
+        let response = cluster.etcdctl("put key value --write-out=json").await.unwrap();
+        serde_json::from_str::<serde_json::Value>(&response).unwrap()["header"]["raft_term"].as_u64().unwrap()
+    };
+    let term = term_after_put(0).await;
+    assert_eq!([term_after_put(3).await, term_after_put(0).await], [term; 2]);
+}
+
+/// Starts the members of a trial, without its clients, conditions and events.
+pub async fn deploy(trial: &str) -> Cluster {
+    let server = Flavour::under_test().etcd().unwrap();
+    let mut cluster = Cluster::prepare(&trial.parse().unwrap(), &server).await.unwrap();
+    cluster.bootstrap().await.unwrap();
+    cluster
 }
 
 /// Runs the trial, and checks the guarantees.

@@ -2,6 +2,7 @@
 
 mod chaos;
 pub(crate) mod crashes;
+mod dns;
 pub(crate) mod faults;
 pub(crate) mod framed;
 pub(crate) mod late_delivery;

@@ -1,0 +1,59 @@
+//! Which steps wait for slow DNS, and which use the last known addresses.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use quorate_e2e::certs::CertSpec;
+use quorate_e2e::environment::machines::{NAME_SERVER, PEER_PORT, client_address};
+use tokio::process::Command;
+
+use super::chaos::deploy;
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn import_waits_for_only_one_lookup_of_each_peer() {
+    let mut cluster = deploy("mixed host-names").await;
+    cluster.stop(2).await.unwrap();
+    cluster.name_server.ignore_repeated_queries();
+    cluster.swap(2).await.unwrap();
+    cluster.wait_until_healthy(2).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn copy_of_running_member_is_refused_while_dns_is_slow() {
+    // `add-member` only provides the second machine.
+    let mut cluster = deploy("one-member host-names add-member").await;
+    cluster.stop(0).await.unwrap();
+    let directories = [0, 1].map(|at| cluster.members[at].data_dir());
+    assert!(Command::new("cp").arg("-a").args(directories).status().await.unwrap().success());
+    cluster.start(0).unwrap();
+    cluster.wait_until_healthy(0).await.unwrap();
+
+    cluster.name_server.set_latency(Some(Duration::from_secs(3)));
+    cluster.start(1).unwrap();
+    let copy = &mut cluster.machines.member_mut(1).unwrap().process;
+    assert!(!copy.wait_for_exit().await.unwrap().success());
+    assert!(copy.log().contains("is running already"), "{}", copy.log());
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn san_verification_refuses_former_address_while_dns_is_slow() {
+    const NAME: &str = "moved.example.test";
+    const TTL: Duration = Duration::from_secs(1);
+    let mut cluster = deploy("one-member tls").await;
+    cluster.ca.sign("moved", &CertSpec { names: vec![NAME.into()], ..CertSpec::local("peer") }).unwrap();
+    let mut curl = Command::new("curl");
+    curl.current_dir(cluster.machines.dir())
+        .args(["--noproxy", "*", "--fail", "--insecure", "--cert", "moved.crt", "--key", "moved.key"])
+        .arg(format!("https://{}:{PEER_PORT}/version", client_address(0).ip()));
+    cluster.name_server.set_latency(Some(Duration::from_millis(100)));
+    // The test's own address is the name server's.
+    cluster.name_server.set_record(NAME.into(), NAME_SERVER);
+    assert!(curl.output().await.unwrap().status.success());
+
+    cluster.name_server.set_record(NAME.into(), Ipv4Addr::LOCALHOST);
+    tokio::time::sleep(TTL).await;
+    assert!(!curl.output().await.unwrap().status.success());
+}
