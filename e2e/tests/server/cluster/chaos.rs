@@ -70,6 +70,12 @@ async fn nearly_full_disks_cause_no_repeated_elections_in_mixed_cluster() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
+    assert_served("unfinalized nearly-full-disks send-snapshot").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
     let mut cluster = deploy("etcd-leader").await;
     cluster.transfer_leadership(0).await.unwrap();

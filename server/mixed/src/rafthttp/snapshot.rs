@@ -14,6 +14,7 @@ use futures::StreamExt;
 use http::{Request, StatusCode, header};
 use quorate_consensus::{Direction, SnapshotTransfer};
 use quorate_format::error_chain;
+use quorate_machine::full_disk::DiskSpace;
 use quorate_machine::threads::{clean_up, spawn_blocking};
 use quorate_member::data_dir::OUTGOING_PREFIX;
 use quorate_store::PreparedSnapshot;
@@ -74,7 +75,8 @@ async fn send(peer: &Peer, mut message: Message) -> Result<u64, Error> {
     let (local, receiver) = (peer.local.clone(), peer.info().filter(|info| !info.is_quorate).map(|info| info.version));
     let (dir, snapshot) = run_blocking(move |cancel| {
         let Options { store, snapshot_dir, .. } = &local.options;
-        if !store.disk().has_free_space(snapshot_dir, store.size().in_use.unsigned_abs()) {
+        let bytes = store.size().in_use.unsigned_abs();
+        if DiskSpace::from_path(snapshot_dir).is_ok_and(|space| !space.fits_temporary(bytes)) {
             return Err(Error::NoSpace);
         }
         let dir = TransferDir::create(snapshot_dir)?;
