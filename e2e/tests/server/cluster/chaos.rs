@@ -71,7 +71,17 @@ async fn nearly_full_disks_cause_no_repeated_elections_in_mixed_cluster() {
 #[tokio::test]
 #[ignore = "needs root, tools"]
 async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
-    assert_served("unfinalized nearly-full-disks send-snapshot").await;
+    let mut cluster = deploy("unfinalized frequent-snapshots").await;
+    cluster.transfer_leadership(0).await.unwrap();
+    cluster.kill(1).await.unwrap();
+    let mut client = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    for _ in 0..2000 {
+        client.put("key", "value", None).await.unwrap();
+    }
+    cluster.members.iter().for_each(|member| member.data_volume.fill_except(150 << 20).unwrap());
+    cluster.start(1).unwrap();
+    cluster.retry("a read", async |cluster| cluster.ctl(&[1])?.run(&["get", "key"]).await?.success()).await.unwrap();
+    assert!(cluster.machines.member(1).unwrap().process.log().contains("applied snapshot"));
 }
 
 #[tokio::test]
@@ -79,14 +89,16 @@ async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
 async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
     let mut cluster = deploy("etcd-leader").await;
     cluster.transfer_leadership(0).await.unwrap();
-    let term_after_put = async |seconds| {
-        let members = (0..3).map(|at| cluster.machines.member(at).unwrap());
-        members.for_each(|member| member.disk.delay(Duration::from_secs(seconds)));
-        let response = cluster.etcdctl("put key value --write-out=json").await.unwrap();
-        serde_json::from_str::<serde_json::Value>(&response).unwrap()["header"]["raft_term"].as_u64().unwrap()
-    };
-    let term = term_after_put(0).await;
-    assert_eq!([term_after_put(3).await, term_after_put(0).await], [term; 2]);
+    // Commits etcd's backend now, so that its fsync doesn't add to the WAL's.
+    cluster.etcdctl("defrag").await.unwrap();
+    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    let term = client.status().await.unwrap().raft_term();
+    // The followers finish first, so a campaign of theirs would succeed.
+    for (at, ms) in [3300, 3000, 3000].into_iter().enumerate() {
+        cluster.machines.member(at).unwrap().disk.delay(Duration::from_millis(ms));
+    }
+    client.put("key", "value", None).await.unwrap();
+    assert_eq!(client.status().await.unwrap().raft_term(), term);
 }
 
 /// Starts the members of a trial, without its clients, conditions and events.
