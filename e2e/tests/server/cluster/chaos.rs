@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::chaos::{self, Cluster, Report};
+use rustix::process::Signal;
 
 const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -82,6 +83,18 @@ async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
     cluster.start(1).unwrap();
     cluster.retry("a read", async |cluster| cluster.ctl(&[1])?.run(&["get", "key"]).await?.success()).await.unwrap();
     assert!(cluster.machines.member(1).unwrap().process.log().contains("applied snapshot"));
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn paused_member_rejoins_although_etcd_reads_half_open_streams() {
+    let mut cluster = deploy("etcd-leader tls idle-drops").await;
+    cluster.transfer_leadership(0).await.unwrap();
+    cluster.signal(1, Signal::STOP).unwrap();
+    // Exceeds the firewall's idle timeout.
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    cluster.signal(1, Signal::CONT).unwrap();
+    cluster.wait_until_healthy(1).await.unwrap();
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use crate::message::{Kind, Message};
 pub const MESSAGE_BYTES_MAX: usize = 512 << 20;
 /// Beyond this, memory is allocated only for the bytes that have arrived.
 const PREALLOCATED_BYTES_MAX: usize = 4 << 20;
-/// etcd closes a stream after five seconds without data, whatever its timing flags are.
+/// Without TLS, etcd closes a stream after five seconds without data, whatever its timing flags are.
 pub const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the message that keeps an idle stream open. It isn't for Raft. Quorate sets its `reject` while the sender's

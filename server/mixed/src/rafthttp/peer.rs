@@ -60,20 +60,24 @@ struct State {
     has_full_disk: bool,
     /// The streams to the peer by [`Stream`], each with the server that requested it.
     streams: [Option<(queue::Sender, Server)>; 2],
-    /// The streams while the peer is unresponsive. They stay open, because it may be unable to request new ones.
-    suspended: [Option<(queue::Sender, Server)>; 2],
+    /// The streams from before the peer was unresponsive. They may be half-open, so they are used only until new
+    /// connections work.
+    suspect: [Option<(queue::Sender, Server)>; 2],
 }
 
 impl State {
-    fn resume_streams(&mut self) {
-        for (stream, suspended) in self.streams.iter_mut().zip(&mut self.suspended) {
-            *stream = stream.take().or(suspended.take());
+    fn suspect_streams(&mut self) {
+        for (stream, suspect) in self.streams.iter_mut().zip(&mut self.suspect) {
+            *suspect = stream.take().or(suspect.take());
         }
     }
 
     /// Large messages fall back to the message stream, because earlier releases request no other.
     fn stream_for(&self, kind: Kind) -> Option<&(queue::Sender, Server)> {
-        let open = |stream: Stream| self.streams[stream as usize].as_ref().filter(|(queue, _)| queue.is_open());
+        let open = |stream: Stream| {
+            let suspect = self.suspect[stream as usize].as_ref().filter(|_| self.active_since.is_some());
+            self.streams[stream as usize].as_ref().or(suspect).filter(|(queue, _)| queue.is_open())
+        };
         open(Stream::Append).filter(|_| matches!(kind, Kind::App | Kind::Prop)).or_else(|| open(Stream::Message))
     }
 }
@@ -284,10 +288,7 @@ impl Peer {
     }
 
     fn on_active(&self) {
-        let mut state = self.state.lock();
-        state.active_since = Some(Instant::now());
-        state.resume_streams();
-        drop(state);
+        self.state.lock().active_since = Some(Instant::now());
         self.activated.notify_one();
         self.local.options.observer.active(self.id, true);
         activity_log::log_active(self.local.id(), self.id);
@@ -299,8 +300,7 @@ impl Peer {
         }
         if matches!(error, Error::Timeout) {
             // The other connections are probably dead too, and TCP takes minutes to notice.
-            let mut state = self.state.lock();
-            state.suspended = std::mem::take(&mut state.streams);
+            self.state.lock().suspect_streams();
             self.unresponsive.notify_waiters();
         }
         self.local.options.observer.active(self.id, false);
@@ -330,6 +330,7 @@ impl Peer {
         let options = &self.local.options;
         loop {
             let _ = timeout(options.timing.keepalive, self.activated.notified()).await;
+            let _ = timeout(options.timing.inactivity, self.end_suspect_streams()).await;
             let started = Instant::now();
             if let Ok(request) = Request::get(routes::PROBING_PATH).body(Body::empty())
                 && self.client.call(request).await.is_ok()
@@ -337,6 +338,17 @@ impl Peer {
                 options.observer.round_trip(self.id, started.elapsed());
             }
         }
+    }
+
+    /// With TLS, etcd reads a half-open stream for minutes. POSTs replace the stream until the peer requests another.
+    async fn end_suspect_streams(&self) -> Result<(), Error> {
+        if self.state.lock().suspect.iter().any(Option::is_some) {
+            // A connection doesn't suffice, because etcd verifies SANs after the handshake.
+            let request = Request::get(routes::PROBING_PATH).body(Body::empty())?;
+            self.client.send(&mut self.client.connect().await?, request).await?;
+            self.state.lock().suspect = Default::default();
+        }
+        Ok(())
     }
 
     fn report_loss(&self) {
