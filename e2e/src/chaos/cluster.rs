@@ -278,6 +278,13 @@ impl Cluster {
         Ok(health::get((client_address(at).ip(), METRICS_PORT).into(), "/metrics").await?.1)
     }
 
+    /// Asks the other voters, because etcd doesn't notice with a hung disk that it has been deposed.
+    pub async fn has_other_leader_than(&self, at: usize) -> bool {
+        let others = self.measured().into_iter().filter(|&other| other != at);
+        let metrics = futures::future::join_all(others.map(|other| self.metrics(other))).await;
+        metrics.iter().flatten().any(|metrics| metrics.contains("\netcd_server_is_leader 1"))
+    }
+
     pub async fn wait_until_healthy(&mut self, at: usize) -> Result<(), Error> {
         wait::slowly_until(&format!("the health of m{at}"), SET_UP_TIMEOUT, async || {
             self.supervise()?;

@@ -70,6 +70,10 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     for (&stage, own) in &ours.stages {
         // If etcd refused a command, it was spared the command's effects.
         let Some(control) = etcd.stages.get(&stage).filter(|_| !etcd.failures.contains_key(&stage)) else { continue };
+        // If the leadership had moved on one side, the event may hit only our leader. A failover is then expected.
+        if etcd.spared_leader.contains(&stage) && !ours.spared_leader.contains(&stage) && own.is_served() {
+            continue;
+        }
         found.extend(
             unavailability(trial, control, own)
                 .map(|figures| (Symptom::Unavailable(stage), format!("{stage}: {figures}"))),
@@ -220,5 +224,12 @@ mod tests {
             assert_eq!(symptoms(&etcd, &cluster([1.0, 1.0, 10.0])), []);
             assert_eq!(symptoms(&etcd, &cluster([1.0, 9.0, 9.0])), [Symptom::Unavailable(Stage::Conditions)]);
         }
+    }
+
+    #[test]
+    fn failover_that_only_we_need_must_just_succeed() {
+        let etcd = Report { spared_leader: [Stage::Conditions].into(), ..report(1.0, 0.0, true) };
+        assert_eq!(symptoms(&etcd, &report(9.0, 0.0, true)), []);
+        assert_eq!(symptoms(&etcd, &report(9.0, 0.0, false)), [Symptom::Unavailable(Stage::Conditions)]);
     }
 }

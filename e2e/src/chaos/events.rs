@@ -22,6 +22,16 @@ impl Event {
         matches!(self, PauseLeader | IsolateLeader | PartialPartition | LateDelivery)
     }
 
+    /// Returns the member that it takes away from the cluster, if there is one.
+    pub(super) fn target(self, voters: usize) -> Option<usize> {
+        match self {
+            ReplaceLeader => Some(LEADER),
+            RestartFollower => Some(FOLLOWER),
+            Swap => Some(voters - 1),
+            _ => self.victim(),
+        }
+    }
+
     /// Returns the member that can't serve until [`end`]. Events without one need no [`end`].
     pub(super) fn victim(self) -> Option<usize> {
         match self {
@@ -136,14 +146,17 @@ async fn restart_all(cluster: &mut Cluster) -> Result<(), Error> {
 
 /// Returns to etcd if the import refuses to begin on a nearly full disk.
 async fn swap(cluster: &mut Cluster) -> Result<(), Error> {
+    const START_DURATION: Duration = Duration::from_secs(5);
     let at = cluster.trial.voters() - 1;
     cluster.swap(at).await?;
     if cluster.trial.has(Condition::NearlyFullDisks)
         && let Some(running) = cluster.machines.member_mut(at)
-        && tokio::time::timeout(Duration::from_secs(5), running.process.wait_for_exit()).await.is_ok()
+        && tokio::time::timeout(START_DURATION, running.process.wait_for_exit()).await.is_ok()
     {
         cluster.members[at].binary = Flavour::Upstream.etcd()?;
         cluster.start(at)?;
+        // The other side has waited as long, and some of etcd's metrics need that time.
+        tokio::time::sleep(START_DURATION).await;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! What one server did in a trial.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -13,6 +13,8 @@ pub struct Report {
     pub stages: BTreeMap<Stage, StageReport>,
     /// The commands that kept failing.
     pub failures: BTreeMap<Stage, String>,
+    /// The stages whose event hit a member while another one led.
+    pub spared_leader: BTreeSet<Stage>,
     pub violations: Vec<String>,
     pub history: HistoryStats,
     /// The most that any member has used.

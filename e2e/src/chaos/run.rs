@@ -75,6 +75,11 @@ impl Run<'_> {
             self.stage(Stage::Conditions, async |_, _| Ok(())).await?;
         }
         for event in trial.events() {
+            if let Some(target) = event.target(trial.voters())
+                && self.cluster.has_other_leader_than(target).await
+            {
+                self.report.spared_leader.insert(Stage::During(event));
+            }
             self.stage(Stage::During(event), async |cluster, clients| events::begin(event, cluster, clients).await)
                 .await?;
             if let Some(victim) = event.victim() {
