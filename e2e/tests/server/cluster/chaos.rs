@@ -99,6 +99,21 @@ async fn paused_member_rejoins_although_etcd_reads_half_open_streams() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn isolated_member_rejoins_although_peers_reject_its_certificate() {
+    let mut cluster = deploy("etcd-leader tls").await;
+    cluster.transfer_leadership(0).await.unwrap();
+    cluster.issue_peer_certificate(1, true).unwrap();
+    cluster.machines.drop_packets(0, 1).await.unwrap();
+    // Exceeds the time after which a stream counts as silent.
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    for at in 0..2 {
+        cluster.machines.accept_packets(at).await.unwrap();
+    }
+    cluster.wait_until_healthy(1).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
     let mut cluster = deploy("etcd-leader").await;
     cluster.transfer_leadership(0).await.unwrap();

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::local::{self, FINALIZED_HEADER, Local, TO_HEADER, hex, set_header};
-use super::{Error, Event};
+use super::{Error, Event, routes};
 
 pub const IDLE_CONNECTIONS_MAX: usize = 64;
 /// Applies to all responses but streams.
@@ -94,6 +94,16 @@ impl Client {
             }
         }
         Err(failure.unwrap_or(Error::NoUrl))
+    }
+
+    /// Returns whether the peer responds on a new connection. It verifies our certificate only after we have connected.
+    pub async fn accepts_connections(&self) -> bool {
+        let probe = async {
+            let request = Request::get(routes::PROBING_PATH).body(Body::empty())?;
+            let mut connection = self.connect().await?;
+            timeout(self.local.options.timing.inactivity, self.send(&mut connection, request)).await?
+        };
+        matches!(probe.await, Ok(_) | Err(Error::Status { .. } | Error::Finalized | Error::Native))
     }
 
     async fn connect_to(&self, url: &str) -> io::Result<Connection> {

@@ -252,7 +252,7 @@ impl Peer {
         }
         let reachable = async {
             let mut backoff = self.redial_backoff();
-            while self.client.connect().await.is_err() {
+            while !self.client.accepts_connections().await {
                 self.wait_to_redial(stream, &mut backoff).await;
             }
         };
@@ -330,7 +330,7 @@ impl Peer {
         let options = &self.local.options;
         loop {
             let _ = timeout(options.timing.keepalive, self.activated.notified()).await;
-            let _ = timeout(options.timing.inactivity, self.end_suspect_streams()).await;
+            self.end_suspect_streams().await;
             let started = Instant::now();
             if let Ok(request) = Request::get(routes::PROBING_PATH).body(Body::empty())
                 && self.client.call(request).await.is_ok()
@@ -341,14 +341,11 @@ impl Peer {
     }
 
     /// With TLS, etcd reads a half-open stream for minutes. POSTs replace the stream until the peer requests another.
-    async fn end_suspect_streams(&self) -> Result<(), Error> {
-        if self.state.lock().suspect.iter().any(Option::is_some) {
-            // A connection doesn't suffice, because etcd verifies SANs after the handshake.
-            let request = Request::get(routes::PROBING_PATH).body(Body::empty())?;
-            self.client.send(&mut self.client.connect().await?, request).await?;
+    async fn end_suspect_streams(&self) {
+        let has_any = self.state.lock().suspect.iter().any(Option::is_some);
+        if has_any && self.client.accepts_connections().await {
             self.state.lock().suspect = Default::default();
         }
-        Ok(())
     }
 
     fn report_loss(&self) {
