@@ -65,7 +65,7 @@ pub struct Member {
 impl Cluster {
     /// Creates the machines, and moves this thread into their network.
     pub async fn prepare(trial: &Trial, server: &Path) -> Result<Self, Error> {
-        let size = trial.voters() + usize::from(trial.has(Learner)) + usize::from(trial.has(Event::AddMember));
+        let size = trial.machines();
         let mut machines = Machines::prepare(Flavour::Quorate, size, &[]).await?;
         let mut members = Vec::new();
         for at in 0..size {

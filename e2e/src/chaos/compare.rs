@@ -39,11 +39,13 @@ type Ratios = RangeInclusive<f64>;
 /// The stages of two runs differ in length, and so do most counts.
 const NOT_ZERO: Ratios = f64::MIN_POSITIVE..=f64::INFINITY;
 
+const ACTIVE_PEERS: &str = "etcd_network_active_peers";
+
 /// Metrics, and the allowed ratios of a member's value to etcd's.
 const METRICS: [(&str, Ratios); 15] = [
     ("etcd_server_has_leader", 1.0..=1.0),
     ("etcd_server_quota_backend_bytes", 1.0..=1.0),
-    ("etcd_network_active_peers", 0.6..=f64::INFINITY),
+    (ACTIVE_PEERS, 0.6..=f64::INFINITY),
     ("etcd_network_peer_round_trip_time_seconds_count", NOT_ZERO),
     ("etcd_network_peer_sent_bytes_total", NOT_ZERO),
     ("etcd_network_peer_received_bytes_total", NOT_ZERO),
@@ -70,16 +72,18 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     for (&stage, own) in &ours.stages {
         // If etcd refused a command, it was spared the command's effects.
         let Some(control) = etcd.stages.get(&stage).filter(|_| !etcd.failures.contains_key(&stage)) else { continue };
-        // If the leadership had moved on one side, the event may hit only our leader. A failover is then expected.
-        if etcd.spared_leader.contains(&stage) && !ours.spared_leader.contains(&stage) && own.is_served() {
-            continue;
-        }
+        // If the leadership had moved on one side, the event may hit only our leader.
+        let is_only_ours = etcd.spared_leader.contains(&stage) && !ours.spared_leader.contains(&stage);
+        let is_planned = matches!(stage, Stage::During(event) if event.is_planned());
+        let failover = if is_only_ours && !is_planned { failover_seconds(own) } else { 0.0 };
         found.extend(
-            unavailability(trial, control, own)
+            unavailability(trial, control, own, failover)
                 .map(|figures| (Symptom::Unavailable(stage), format!("{stage}: {figures}"))),
         );
         // Clients learn the term from responses, so an outage hides elections.
-        if etcd.stages.values().all(StageReport::is_served) && own.elections > allowed_elections(trial, control) {
+        if etcd.stages.values().all(StageReport::is_served)
+            && own.elections > allowed_elections(trial, control.elections + u64::from(is_only_ours))
+        {
             let figures = format!("{stage}: {} elections; etcd {}", own.elections, control.elections);
             found.insert(Symptom::Elections(stage), figures);
         }
@@ -94,13 +98,20 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
         // Other watchers are slow only for moments.
         let slow = trial.has(Workload::StuckWatchers).then_some(("etcd_debugging_mvcc_slow_watcher_total", 0.5..=2.0));
         found.extend(METRICS.iter().chain(&slow).filter_map(|(name, ratios)| wrong_metric(etcd, ours, name, ratios)));
+        found.extend(too_many_peers(trial, etcd, ours));
     }
     found
 }
 
-fn unavailability(trial: &Trial, etcd: &StageReport, ours: &StageReport) -> Option<String> {
+/// Returns the shortest outage of any client's writes, or 0 if the cluster didn't recover.
+fn failover_seconds(stage: &StageReport) -> f64 {
+    let writes = stage.probes.iter().filter(|(probe, _)| probe.name == "writes" && stage.is_served());
+    writes.map(|(_, own)| own.outage_seconds).reduce(f64::min).unwrap_or_default()
+}
+
+fn unavailability(trial: &Trial, etcd: &StageReport, ours: &StageReport, failover: f64) -> Option<String> {
     // Two elections can differ by an election timeout.
-    let margin = if trial.has(Deployment::LongTimeouts) { 6.0 } else { 2.0 };
+    let margin = failover + if trial.has(Deployment::LongTimeouts) { 6.0 } else { 2.0 };
     let is_longer =
         |own: &Availability, control: &Availability| own.outage_seconds > 1.5 * control.outage_seconds + margin + 1.0;
     let fails_more = |own: &Availability, control: &Availability| {
@@ -144,11 +155,11 @@ fn control<'a>(etcd: &'a StageReport, probe: &Probe) -> Option<&'a Availability>
     control.filter(|control| control.is_served && control.failed < 0.5)
 }
 
-fn allowed_elections(trial: &Trial, etcd: &StageReport) -> u64 {
+fn allowed_elections(trial: &Trial, expected: u64) -> u64 {
     // Quorate moves leadership away from these disks, by design.
     let disks = [Condition::HungLeaderDisk, Condition::HungFollowerDisk, Condition::NearlyFullDisks];
     let has_bad_disk = trial.has(Event::FillDisk) || disks.into_iter().any(|condition| trial.has(condition));
-    3 * etcd.elections + u64::from(has_bad_disk)
+    3 * expected + u64::from(has_bad_disk)
 }
 
 fn allowance(resource: Resource, etcd: u64) -> u64 {
@@ -169,6 +180,14 @@ fn wrong_metric(etcd: &Report, ours: &Report, name: &'static str, ratios: &Ratio
         let is_wrong = own != control && !ratios.contains(&(own / control.max(1.0)));
         is_wrong.then(|| (Symptom::Metric(name), format!("{name} of m{at} is {own}; etcd {control}")))
     })
+}
+
+/// etcd's value is no upper limit, because it may reconnect later than we do.
+fn too_many_peers(trial: &Trial, etcd: &Report, ours: &Report) -> Option<(Symptom, String)> {
+    let [control, own] =
+        [etcd, ours].map(|side| side.metrics.values().map(|metrics| sum(metrics, ACTIVE_PEERS)).fold(0.0, f64::max));
+    let is_wrong = own > control && own >= trial.machines() as f64;
+    is_wrong.then(|| (Symptom::Metric(ACTIVE_PEERS), format!("{ACTIVE_PEERS} of a member is {own}; etcd {control}")))
 }
 
 /// Adds up a metric over all labels.
@@ -206,12 +225,12 @@ mod tests {
 
     #[test]
     fn metric_is_summed_over_its_labels() {
-        let name = "etcd_network_active_peers";
-        let [etcd, ours] = [1, 0].map(|value| Report {
+        let name = ACTIVE_PEERS;
+        let [etcd, low, high] = [1, 0, 2].map(|value| Report {
             metrics: [(0, format!("{name}{{Remote=\"a\"}} 1\n{name}{{Remote=\"b\"}} {value}\n"))].into(),
             ..Report::default()
         });
-        assert_eq!(symptoms(&etcd, &ours), [Symptom::Metric(name)]);
+        assert_eq!([low, high].map(|ours| symptoms(&etcd, &ours)), [[Symptom::Metric(name)]; 2]);
         assert_eq!(symptoms(&etcd, &etcd), []);
     }
 

@@ -22,6 +22,11 @@ impl Event {
         matches!(self, PauseLeader | IsolateLeader | PartialPartition | LateDelivery)
     }
 
+    /// Returns whether a leader can transfer its leadership first.
+    pub(super) fn is_planned(self) -> bool {
+        matches!(self, StopLeader | RestartFollower | ReplaceLeader | Swap)
+    }
+
     /// Returns the member that it takes away from the cluster, if there is one.
     pub(super) fn target(self, voters: usize) -> Option<usize> {
         match self {

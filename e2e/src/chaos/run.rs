@@ -118,7 +118,9 @@ impl Run<'_> {
         let acted = self.clients.now();
         let mut targets: Vec<String> = self.cluster.measured().iter().map(|at| format!("m{at}")).collect();
         // If the follower leads by now, the other end of the link is cut off.
-        targets.retain(|target| stage != Stage::During(Event::PartialPartition) || *target != format!("m{LEADER}"));
+        if stage == Stage::During(Event::PartialPartition) && !self.report.spared_leader.contains(&stage) {
+            targets.retain(|target| *target != format!("m{LEADER}"));
+        }
         // Chance decides how many requests the client with all endpoints sends to a member that hangs.
         if self.cluster.frozen.is_none() && !matches!(stage, Stage::During(event) if event.hangs_requests()) {
             targets.push("all".to_owned());

@@ -170,6 +170,10 @@ impl Trial {
         sizes.into_iter().find(|(word, _)| self.has(*word)).map_or(3, |(_, size)| size)
     }
 
+    pub(super) fn machines(&self) -> usize {
+        self.voters() + usize::from(self.has(Deployment::Learner)) + usize::from(self.has(Event::AddMember))
+    }
+
     /// Returns the voter of a mixed cluster that runs etcd on both sides.
     pub(super) fn etcd_voter(&self) -> Option<usize> {
         let voters = [(Deployment::EtcdLeader, 0), (Deployment::Mixed, self.voters() - 1)];
