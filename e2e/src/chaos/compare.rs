@@ -39,6 +39,7 @@ type Ratios = RangeInclusive<f64>;
 /// The stages of two runs differ in length, and so do most counts.
 const NOT_ZERO: Ratios = f64::MIN_POSITIVE..=f64::INFINITY;
 
+const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds_count";
 const ACTIVE_PEERS: &str = "etcd_network_active_peers";
 
 /// Metrics, and the allowed ratios of a member's value to etcd's.
@@ -46,7 +47,7 @@ const METRICS: [(&str, Ratios); 15] = [
     ("etcd_server_has_leader", 1.0..=1.0),
     ("etcd_server_quota_backend_bytes", 1.0..=1.0),
     (ACTIVE_PEERS, 0.6..=f64::INFINITY),
-    ("etcd_network_peer_round_trip_time_seconds_count", NOT_ZERO),
+    (ROUND_TRIPS, NOT_ZERO),
     ("etcd_network_peer_sent_bytes_total", NOT_ZERO),
     ("etcd_network_peer_received_bytes_total", NOT_ZERO),
     ("etcd_network_client_grpc_sent_bytes_total", NOT_ZERO),
@@ -188,6 +189,10 @@ fn too_many_peers(trial: &Trial, etcd: &Report, ours: &Report) -> Option<(Sympto
         [etcd, ours].map(|side| side.metrics.values().map(|metrics| sum(metrics, ACTIVE_PEERS)).fold(0.0, f64::max));
     let is_wrong = own > control && own >= trial.machines() as f64;
     is_wrong.then(|| (Symptom::Metric(ACTIVE_PEERS), format!("{ACTIVE_PEERS} of a member is {own}; etcd {control}")))
+}
+
+pub(super) fn has_peers(metrics: &str, peers: usize) -> bool {
+    [ACTIVE_PEERS, ROUND_TRIPS].iter().all(|name| sum(metrics, name) >= peers as f64)
 }
 
 /// Adds up a metric over all labels.

@@ -1,9 +1,10 @@
 //! Runs a trial on one server, stage by stage.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use time::OffsetDateTime;
 
@@ -11,12 +12,13 @@ use super::clients::{Clients, Sample};
 use super::cluster::{Cluster, LEADER};
 use super::report::{Report, Resource, Stage, StageReport};
 use super::trial::{Condition, Event, Trial, Workload};
-use super::{conditions, events, guarantees};
+use super::{compare, conditions, events, guarantees};
 use crate::Error;
 use crate::resource_usage::ResourceUsage;
 
 /// The least duration of a stage. It exceeds the clients' timeout, and the idle timeout of [`Condition::IdleDrops`].
 const STAGE_SECONDS: f64 = 8.0;
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the trial, and leaves this thread in its network namespace. A stage ends when clients are served, or after
@@ -167,9 +169,7 @@ impl Run<'_> {
 
     async fn check(self) {
         let Self { cluster, report, clients, stages } = self;
-        for at in cluster.measured() {
-            report.metrics.insert(at, cluster.metrics(at).await.unwrap_or_default());
-        }
+        report.metrics = settled_metrics(cluster).await;
         let connected = OffsetDateTime::now_utc() - Duration::from_secs_f64(clients.now());
         let (mut results, mut failure) = clients.finish().await;
         report.violations.append(&mut results.violations);
@@ -211,6 +211,21 @@ impl Observed {
                 .for_each(|sample| sample.to_mut().error = None);
         }
         StageReport::new(self.span.clone(), &samples.iter().map(Cow::as_ref).collect::<Vec<_>>())
+    }
+}
+
+/// A member may serve before it has reconnected to all peers, for example while a lookup waits for its timeout.
+async fn settled_metrics(cluster: &Cluster) -> BTreeMap<usize, String> {
+    let (deadline, peers) = (Instant::now() + RECONNECT_TIMEOUT, cluster.measured().len().saturating_sub(1));
+    loop {
+        let mut metrics = BTreeMap::new();
+        for at in cluster.measured() {
+            metrics.insert(at, cluster.metrics(at).await.unwrap_or_default());
+        }
+        if metrics.values().all(|metrics| compare::has_peers(metrics, peers)) || Instant::now() > deadline {
+            return metrics;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
