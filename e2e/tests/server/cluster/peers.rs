@@ -78,16 +78,30 @@ async fn restart_behind_forwarded_port_does_not_wait_for_election_timeout() {
 #[tokio::test]
 async fn undecodable_frame_counts_as_receive_failure() {
     let cluster = Cluster::builder(Flavour::Quorate, 2).start().await.unwrap();
+    upgrade(&cluster, "calls").await.write_all(&[0, 0, 0, 1, 0xff]).await.unwrap();
+    wait_for_peers(&cluster.members()[1], "etcd_network_peer_received_failures_total", 1).await;
+}
+
+#[tokio::test]
+async fn append_connection_closes_without_the_announced_pings() {
+    let cluster = Cluster::builder(Flavour::Quorate, 2).start().await.unwrap();
+    let mut stream = upgrade(&cluster, "appends").await;
+    tokio::time::timeout(WAIT_TIMEOUT, stream.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
+}
+
+/// Opens a framed connection to the second member, in the name of the first.
+async fn upgrade(cluster: &Cluster, kind: &str) -> TcpStream {
     let [sender, receiver] = cluster.members() else { panic!("two members") };
     let cluster_id = sender.status().await.unwrap().header().unwrap().cluster_id();
     let (from, to) = (sender.id().await.unwrap(), receiver.id().await.unwrap());
     let mut stream = TcpStream::connect(receiver.peer_url().trim_start_matches("http://")).await.unwrap();
     let upgrade = format!(
-        "GET /quorate/framed/calls HTTP/1.1\r\nHost: peer\r\nConnection: upgrade\r\nUpgrade: quorate-framed/2\r\n\
-         x-etcd-cluster-id: {cluster_id:x}\r\nx-server-from: {from:x}\r\nx-raft-to: {to:x}\r\n\r\n"
+        "GET /quorate/framed/{kind} HTTP/1.1\r\nHost: peer\r\nConnection: upgrade\r\nUpgrade: quorate-framed/2\r\n\
+         x-etcd-cluster-id: {cluster_id:x}\r\nx-server-from: {from:x}\r\nx-raft-to: {to:x}\r\nx-quorate-pings: 1\r\n\r\n"
     );
     stream.write_all(upgrade.as_bytes()).await.unwrap();
-    stream.read_u8().await.unwrap();
-    stream.write_all(&[0, 0, 0, 1, 0xff]).await.unwrap();
-    wait_for_peers(receiver, "etcd_network_peer_received_failures_total", 1).await;
+    let mut response = [0; 1024];
+    let length = stream.read(&mut response).await.unwrap();
+    assert!(response[..length].starts_with(b"HTTP/1.1 101"));
+    stream
 }
