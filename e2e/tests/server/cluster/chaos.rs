@@ -114,6 +114,21 @@ async fn isolated_member_rejoins_although_peers_reject_its_certificate() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn removal_that_leaves_no_quorum_is_reported_as_done() {
+    let mut cluster = deploy("mixed").await;
+    cluster.transfer_leadership(0).await.unwrap();
+    cluster.frozen = Some((2, cluster.members[2].data_volume.freeze().unwrap()));
+    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    let leader = client.status().await.unwrap().leader();
+    // The strict check refuses it until the peers have been connected for 5 s.
+    let removal = cluster.retry("the removal", async |cluster| {
+        cluster.ctl(&[1])?.run(&["member", "remove", &format!("{leader:x}")]).await?.success()
+    });
+    removal.await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
     let mut cluster = deploy("etcd-leader").await;
     cluster.transfer_leadership(0).await.unwrap();

@@ -105,14 +105,38 @@ pub async fn change_with_token(
         _ => None,
     };
     let raft = member.raft();
-    raft.change_members_with_token(change, token).await?;
+    raft.change_members_with_token(change.clone(), token).await?;
     // A member that has removed itself doesn't receive the change, so it can't wait for it.
     if removed != Some(raft.identity().member_id) {
-        raft.read_barrier().await?;
+        // The new membership may have no quorum, which the barrier needs.
+        tokio::select! {
+            biased;
+            () = wait_until_listed(member, &change) => {}
+            confirmed = raft.read_barrier() => {
+                confirmed?;
+            }
+        }
     }
     let mut members = list(member);
     members.retain(|member| Some(member.id) != removed);
     Ok(members)
+}
+
+/// Waits until [`list`] shows an addition or a removal. Never returns for other changes.
+async fn wait_until_listed(member: &Member, change: &Change) {
+    let is_listed = || match *change {
+        Change::Add { id, learner, .. } => {
+            list(member).iter().any(|listed| (listed.id, listed.is_learner) == (id, learner))
+        }
+        Change::Remove(id) => list(member).iter().all(|listed| listed.id != id),
+        _ => false,
+    };
+    let mut status = member.raft().watch_status();
+    while !is_listed() {
+        if status.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
 }
 
 /// Parses the URLs and sorts them, as etcd does.
