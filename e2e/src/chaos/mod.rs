@@ -21,6 +21,7 @@ mod side_by_side;
 mod trial;
 
 pub use cluster::Cluster;
+pub use conditions::NEARLY_FULL_FREE_BYTES;
 pub use report::Report;
 pub use run::run;
 pub use search::{Options, Search};

@@ -95,7 +95,11 @@ impl Engine for MixedEngine {
         validate::is_safe_url(url)
     }
 
-    async fn propose(&self, _leader: u64, _term: u64, id: u64, data: Bytes) -> Result<Response, Error> {
+    async fn propose(&self, leader: u64, _term: u64, id: u64, data: Bytes) -> Result<Response, Error> {
+        // Once Raft has forwarded a proposal, it must not be retried.
+        if self.transport.is_unreachable(leader) {
+            return Err(Error::NotLeader);
+        }
         self.submit(Proposal { id, kind: EntryKind::Normal, data, in_term: None }).await
     }
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::chaos::{self, Cluster, Report};
+use quorate_e2e::chaos::{self, Cluster, NEARLY_FULL_FREE_BYTES, Report};
 use rustix::process::Signal;
 
 const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,13 +74,12 @@ async fn nearly_full_disks_cause_no_repeated_elections_in_mixed_cluster() {
 #[ignore = "needs root, tools"]
 async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
     let mut cluster = deploy("unfinalized frequent-snapshots").await;
-    cluster.transfer_leadership(0).await.unwrap();
     cluster.kill(1).await.unwrap();
     let mut client = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
     for _ in 0..2000 {
         client.put("key", "value", None).await.unwrap();
     }
-    cluster.members.iter().for_each(|member| member.data_volume.fill_except(150 << 20).unwrap());
+    cluster.members.iter().for_each(|member| member.data_volume.fill_except(NEARLY_FULL_FREE_BYTES).unwrap());
     cluster.start(1).unwrap();
     cluster.retry("a read", async |cluster| cluster.ctl(&[1])?.run(&["get", "key"]).await?.success()).await.unwrap();
     assert!(cluster.machines.member(1).unwrap().process.log().contains("applied snapshot"));
@@ -89,7 +89,6 @@ async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
 #[ignore = "needs root, tools"]
 async fn paused_member_rejoins_although_etcd_reads_half_open_streams() {
     let mut cluster = deploy("etcd-leader tls idle-drops").await;
-    cluster.transfer_leadership(0).await.unwrap();
     cluster.signal(1, Signal::STOP).unwrap();
     // Exceeds the firewall's idle timeout.
     tokio::time::sleep(Duration::from_secs(8)).await;
@@ -101,7 +100,6 @@ async fn paused_member_rejoins_although_etcd_reads_half_open_streams() {
 #[ignore = "needs root, tools"]
 async fn isolated_member_rejoins_although_peers_reject_its_certificate() {
     let mut cluster = deploy("etcd-leader tls").await;
-    cluster.transfer_leadership(0).await.unwrap();
     cluster.issue_peer_certificate(1, true).unwrap();
     cluster.machines.drop_packets(0, 1).await.unwrap();
     // Exceeds the time after which a stream counts as silent.
@@ -116,7 +114,6 @@ async fn isolated_member_rejoins_although_peers_reject_its_certificate() {
 #[ignore = "needs root, tools"]
 async fn removal_that_leaves_no_quorum_is_reported_as_done() {
     let mut cluster = deploy("mixed").await;
-    cluster.transfer_leadership(0).await.unwrap();
     cluster.frozen = Some((2, cluster.members[2].data_volume.freeze().unwrap()));
     let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
     let leader = client.status().await.unwrap().leader();
@@ -131,7 +128,6 @@ async fn removal_that_leaves_no_quorum_is_reported_as_done() {
 #[ignore = "needs root, tools"]
 async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
     let mut cluster = deploy("etcd-leader").await;
-    cluster.transfer_leadership(0).await.unwrap();
     // Commits etcd's backend now, so that its fsync doesn't add to the WAL's.
     cluster.etcdctl("defrag").await.unwrap();
     let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
@@ -144,11 +140,39 @@ async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
     assert_eq!(client.status().await.unwrap().raft_term(), term);
 }
 
-/// Starts the members of a trial, without its clients, conditions and events.
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn write_that_cannot_be_forwarded_waits_for_next_leader() {
+    assert_write_survives_failover("long-timeouts").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn write_that_cannot_be_forwarded_waits_for_next_leader_of_mixed_cluster() {
+    assert_write_survives_failover("long-timeouts etcd-leader").await;
+}
+
+async fn assert_write_survives_failover(trial: &str) {
+    // Without DNS, the followers wait for their election timeout.
+    let mut cluster = deploy(&format!("host-names {trial}")).await;
+    cluster.name_server.set_latency(None);
+    cluster.kill(0).await.unwrap();
+    let noticed = cluster.retry("the closed connections", async |cluster| {
+        let metrics = cluster.metrics(1).await?;
+        let has_noticed =
+            metrics.lines().any(|line| line.starts_with("etcd_network_active_peers") && line.ends_with(" 0"));
+        has_noticed.then_some(()).ok_or(Error::Unexpected { what: "all peers are active".into(), detail: metrics })
+    });
+    noticed.await.unwrap();
+    cluster.ctl(&[1]).unwrap().run(&["put", "key", "value"]).await.unwrap().success().unwrap();
+}
+
+/// Starts the members of a trial, without its clients, conditions and events. The first one leads.
 pub async fn deploy(trial: &str) -> Cluster {
     let server = Flavour::under_test().etcd().unwrap();
     let mut cluster = Cluster::prepare(&trial.parse().unwrap(), &server).await.unwrap();
     cluster.bootstrap().await.unwrap();
+    cluster.transfer_leadership(0).await.unwrap();
     cluster
 }
 

@@ -77,17 +77,10 @@ impl Error {
 
     /// Converts the status of a forwarded membership change into the leader's rejection or a transport error.
     pub(crate) fn from_forwarded_change(status: tonic::Status) -> Error {
-        let Some(mut cause) = std::error::Error::source(&status) else { return Error::from_leader_status(status) };
-        loop {
-            let io = cause.downcast_ref::<std::io::Error>();
-            if io.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
-                // The leader never got the request, because there was no connection.
-                return Error::NotLeader;
-            }
-            match cause.source() {
-                Some(deeper) => cause = deeper,
-                None => return Error::LeaderFailed,
-            }
+        match std::error::Error::source(&status) {
+            None => Error::from_leader_status(status),
+            Some(_) if was_never_sent(&status) => Error::NotLeader,
+            Some(_) => Error::LeaderFailed,
         }
     }
 
@@ -107,6 +100,12 @@ impl Error {
             RefusalReason::Unspecified => Self::Leader(Box::new(status)),
         }
     }
+}
+
+/// Returns whether an RPC failed because its channel couldn't connect.
+pub(crate) fn was_never_sent(status: &tonic::Status) -> bool {
+    std::iter::successors(std::error::Error::source(status), |cause| cause.source())
+        .any(|cause| cause.is::<tonic::ConnectError>())
 }
 
 /// Derives the reason from the error message, because release 90d04af5 sends no reason header.

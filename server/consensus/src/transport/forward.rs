@@ -1,13 +1,15 @@
 //! Forwards proposals to the leader in batches.
 
+use std::iter::repeat;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_machine::mark;
 use quorate_proto::peer::{ProposeOutcome, ProposeRequest};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::Transport;
+use crate::error::was_never_sent;
 use crate::status::Status;
 
 /// Limits of the queued proposals. A full queue applies backpressure. A larger proposal fits only into an empty queue.
@@ -51,9 +53,12 @@ impl Forwarder {
 
 async fn run(transport: Arc<Transport>, status: watch::Receiver<Status>, mut waiting: mpsc::Receiver<QueuedProposal>) {
     let permits = Arc::new(Semaphore::new(MAX_RPCS_IN_FLIGHT));
+    // Locked for a while after a failed dial. Each batch would dial again.
+    let backoff = Arc::new(Mutex::new(()));
     let mut held = None;
     while let Some(first) = if held.is_some() { held.take() } else { waiting.recv().await } {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
+        drop(backoff.lock().await);
         let leader = first.leader;
         let mut bytes = first.data.len();
         let mut batch = vec![first];
@@ -75,9 +80,9 @@ async fn run(transport: Arc<Transport>, status: watch::Receiver<Status>, mut wai
         if batch.is_empty() {
             continue;
         }
-        let (transport, status) = (transport.clone(), status.clone());
+        let (transport, status, backoff) = (transport.clone(), status.clone(), backoff.clone());
         tokio::spawn(async move {
-            send_batch(&transport, status, leader, batch).await;
+            send_batch(&transport, status, &backoff, leader, batch).await;
             drop(permit);
         });
     }
@@ -86,6 +91,7 @@ async fn run(transport: Arc<Transport>, status: watch::Receiver<Status>, mut wai
 async fn send_batch(
     transport: &Transport,
     mut status: watch::Receiver<Status>,
+    backoff: &Mutex<()>,
     leader: u64,
     batch: Vec<QueuedProposal>,
 ) {
@@ -93,11 +99,7 @@ async fn send_batch(
     let is_successor = |member: u64| member != 0 && member != leader;
     if is_successor(status.borrow().leader) {
         mark!("raft: leader changes before proposals are forwarded");
-        for decided in decided {
-            // The requester may have stopped waiting.
-            let _ = decided.send(ProposeOutcome::NotLeader);
-        }
-        return;
+        return decide(decided, repeat(ProposeOutcome::NotLeader));
     }
     // Once another member is leader, give this RPC only one more RPC timeout. The number of RPCs in flight is limited,
     // so a hung former leader could otherwise block forwarding to the new one.
@@ -111,15 +113,26 @@ async fn send_batch(
         () = overdue => Err(tonic::Status::deadline_exceeded("the former leader does not respond")),
     };
     match result {
-        Ok(response) => {
-            for (decided, outcome) in decided.into_iter().zip(response.outcomes()) {
-                let _ = decided.send(outcome);
+        Ok(response) => decide(decided, response.outcomes()),
+        Err(error) if was_never_sent(&error) => {
+            mark!("raft: proposals are retried after failed dial");
+            decide(decided, repeat(ProposeOutcome::NotLeader));
+            if let Ok(_locked) = backoff.try_lock() {
+                let changed = status.wait_for(|status| status.leader != leader);
+                let _ = tokio::time::timeout(transport.timing().heartbeat, changed).await;
             }
         }
         Err(status) => {
             // Drops the senders, which reports that the outcome is unknown.
             tracing::debug!(leader = format!("{leader:x}"), %status, "a forwarded batch got no response");
         }
+    }
+}
+
+fn decide(requesters: Vec<oneshot::Sender<ProposeOutcome>>, outcomes: impl Iterator<Item = ProposeOutcome>) {
+    for (requester, outcome) in requesters.into_iter().zip(outcomes) {
+        // It may have stopped waiting.
+        let _ = requester.send(outcome);
     }
 }
 

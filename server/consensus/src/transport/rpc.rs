@@ -60,7 +60,7 @@ impl Transport {
         Ok(response.into_inner().index)
     }
 
-    /// Forwards proposals, at most once. After an error, their outcome is unknown.
+    /// Forwards proposals, at most once. After an error, their outcome may be unknown.
     pub(crate) async fn propose(
         &self,
         leader: u64,

@@ -98,12 +98,11 @@ impl Client {
 
     /// Returns whether the peer responds on a new connection. It verifies our certificate only after we have connected.
     pub async fn accepts_connections(&self) -> bool {
-        let probe = async {
-            let request = Request::get(routes::PROBING_PATH).body(Body::empty())?;
+        let response = async {
             let mut connection = self.connect().await?;
-            timeout(self.local.options.timing.inactivity, self.send(&mut connection, request)).await?
+            timeout(self.local.options.timing.inactivity, self.send(&mut connection, probe())).await?
         };
-        matches!(probe.await, Ok(_) | Err(Error::Status { .. } | Error::Finalized | Error::Native))
+        matches!(response.await, Ok(_) | Err(Error::Status { .. } | Error::Finalized | Error::Native))
     }
 
     async fn connect_to(&self, url: &str) -> io::Result<Connection> {
@@ -176,4 +175,10 @@ impl Client {
 
 pub fn post(path: &str, message: &impl prost::Message) -> Result<Request<Body>, Error> {
     Ok(Request::post(path).header(header::CONTENT_TYPE, "application/protobuf").body(message.encode_to_vec().into())?)
+}
+
+pub fn probe() -> Request<Body> {
+    let mut request = Request::default();
+    *request.uri_mut() = http::Uri::from_static(routes::PROBING_PATH);
+    request
 }

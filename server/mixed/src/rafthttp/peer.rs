@@ -50,7 +50,7 @@ pub struct Peer {
     posted_proposals: queue::Sender,
     /// By [`Stream`].
     redial: [Notify; 2],
-    activated: Notify,
+    activity_changed: Notify,
 }
 
 #[derive(Default)]
@@ -58,6 +58,7 @@ struct State {
     server: Option<Server>,
     active_since: Option<Instant>,
     has_full_disk: bool,
+    has_failed_probe: bool,
     /// The streams to the peer by [`Stream`], each with the server that requested it.
     streams: [Option<(queue::Sender, Server)>; 2],
     /// The streams from before the peer was unresponsive. They may be half-open, so they are used only until new
@@ -102,7 +103,7 @@ impl Peer {
             posted_appends,
             posted_proposals,
             redial: Default::default(),
-            activated: Notify::new(),
+            activity_changed: Notify::new(),
         });
         tokio::spawn(peer.clone().run([queued_posts, queued_appends, queued_proposals]));
         peer
@@ -112,6 +113,12 @@ impl Peer {
         let state = self.state.lock();
         let Server { is_quorate, version } = state.server?;
         Some(PeerInfo { is_quorate, version, active_since: state.active_since, has_full_disk: state.has_full_disk })
+    }
+
+    /// Returns whether neither a stream nor a POST would deliver a proposal.
+    pub fn is_unreachable(&self) -> bool {
+        let state = self.state.lock();
+        state.has_failed_probe && state.active_since.is_none() && state.stream_for(Kind::Prop).is_none()
     }
 
     pub fn set_server(&self, server: Server) {
@@ -289,7 +296,7 @@ impl Peer {
 
     fn on_active(&self) {
         self.state.lock().active_since = Some(Instant::now());
-        self.activated.notify_one();
+        self.activity_changed.notify_one();
         self.local.options.observer.active(self.id, true);
         activity_log::log_active(self.local.id(), self.id);
     }
@@ -303,6 +310,7 @@ impl Peer {
             self.state.lock().suspect_streams();
             self.unresponsive.notify_waiters();
         }
+        self.activity_changed.notify_one();
         self.local.options.observer.active(self.id, false);
         self.report_loss();
         activity_log::log_inactive(self.id, error_chain(error));
@@ -329,12 +337,12 @@ impl Peer {
     async fn probe(&self) {
         let options = &self.local.options;
         loop {
-            let _ = timeout(options.timing.keepalive, self.activated.notified()).await;
+            let _ = timeout(options.timing.keepalive, self.activity_changed.notified()).await;
             self.end_suspect_streams().await;
             let started = Instant::now();
-            if let Ok(request) = Request::get(routes::PROBING_PATH).body(Body::empty())
-                && self.client.call(request).await.is_ok()
-            {
+            let result = self.client.call(client::probe()).await;
+            self.state.lock().has_failed_probe = result.is_err();
+            if result.is_ok() {
                 options.observer.round_trip(self.id, started.elapsed());
             }
         }
