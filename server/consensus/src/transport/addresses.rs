@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_telemetry::throttle::Throttle;
@@ -17,6 +16,7 @@ use super::activity_log::log_unhealthy;
 use super::connections::{Connections, Tracked};
 use super::locate::Origin;
 use super::{DEFAULT_PEER_PORT, Traffic};
+use crate::timing::Timing;
 
 /// Peer URLs by member ID, from the newest membership that this member knows.
 #[derive(Clone, Default)]
@@ -92,8 +92,7 @@ pub struct PeerConnector {
     pub fallback_urls: Vec<String>,
     pub addresses: Addresses,
     pub dial: Dialer,
-    /// Connect timeout per URL.
-    pub timeout: Duration,
+    pub timing: Timing,
 }
 
 impl PeerConnector {
@@ -105,7 +104,9 @@ impl PeerConnector {
     pub async fn connect(&self) -> io::Result<Tracked<dial::Stream>> {
         let route = self.addresses.route(self.target);
         let resolution = route.source_ip.lock().map_or(Resolution::LastKnown, Resolution::Fixed);
-        route.connections.track(self.try_urls(&self.dial.clone().with_resolution(resolution))).await
+        let dial = self.dial.clone().with_resolution(resolution);
+        let connecting = self.try_urls(&dial);
+        route.connections.track(connecting, self.timing.fetch).await
     }
 
     /// Tries the peer's URLs in order, and returns the first connection that succeeds.
@@ -129,7 +130,7 @@ impl PeerConnector {
 
     async fn connect_to(&self, dial: &Dialer, url: &str) -> io::Result<dial::Stream> {
         let address = Address::parse(url, false)?.with_default_port(DEFAULT_PEER_PORT);
-        dial.connect_within(&address, self.timeout).await
+        dial.connect_within(&address, self.timing.connect).await
     }
 }
 
@@ -158,7 +159,7 @@ mod tests {
             fallback_urls: vec![former_url.clone()],
             addresses: addresses.clone(),
             dial: Dialer::default(),
-            timeout: Duration::from_secs(10),
+            timing: Timing::new(Duration::from_secs(10), Duration::from_secs(10)),
         };
         peer_connector.connect().await.unwrap();
         update(&addresses, std::slice::from_ref(&former_url));
