@@ -35,6 +35,12 @@ async fn restarted_member_serves_while_its_dns_record_is_stale() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn restarted_member_serves_behind_proxy_while_its_dns_record_is_stale() {
+    assert_served("proxy dns-stale restart-follower").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn election_succeeds_while_fsyncs_exceed_election_timeout() {
     assert_served("slow-disks pause-leader").await;
 }

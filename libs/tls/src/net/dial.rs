@@ -131,37 +131,39 @@ impl Dialer {
     }
 
     pub async fn connect(&self, address: &Address) -> Result<Stream, Error> {
-        let io = match &self.proxy {
+        let plain = match &self.proxy {
             Some(proxy) if address.is_tls() => self.tunnel(proxy, address).await?,
-            Some(proxy) => {
-                return Ok(Stream { io: self.connect_plain(proxy).await?, is_proxied: true, negotiated_h2: false });
-            }
+            Some(proxy) => return Ok(Stream { is_proxied: true, ..self.connect_plain(proxy).await? }),
             None => self.connect_plain(address).await?,
         };
         if !address.is_tls() {
-            return Ok(Stream { io, is_proxied: false, negotiated_h2: false });
+            return Ok(plain);
         }
         let Some(tls) = &self.tls else {
             let reason = "cannot verify an https address: no CA is configured";
             return Err(Error::Handshake(io::Error::other(reason)));
         };
-        let stream = tls.connect(address.server_name(), io).await.map_err(Error::Handshake)?;
+        let stream = tls.connect(address.server_name(), plain.io).await.map_err(Error::Handshake)?;
         let negotiated_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        Ok(Stream { io: Box::new(stream), is_proxied: false, negotiated_h2 })
+        Ok(Stream { io: Box::new(stream), negotiated_h2, ..plain })
     }
 
-    async fn connect_plain(&self, address: &Address) -> Result<Box<dyn Io>, Error> {
-        let io: Box<dyn Io> = match &address.target {
-            DialTarget::Host { host, port } => match &self.network {
-                Some(network) => network.connect(host, *port).await.map_err(Error::Connect)?,
-                None => Box::new(tcp::connect(host, *port, self.local, self.resolution).await?),
-            },
-            DialTarget::Socket(path) => Box::new(UnixStream::connect(path).await.map_err(Error::Socket)?),
-        };
-        Ok(io)
+    async fn connect_plain(&self, address: &Address) -> Result<Stream, Error> {
+        Ok(match (&address.target, &self.network) {
+            (DialTarget::Host { host, port }, Some(network)) => {
+                Stream::plain(network.connect(host, *port).await.map_err(Error::Connect)?)
+            }
+            (DialTarget::Host { host, port }, None) => {
+                let stream = tcp::connect(host, *port, self.local, self.resolution).await?;
+                Stream { local_ip: stream.local_addr().ok().map(|local| local.ip()), ..Stream::plain(Box::new(stream)) }
+            }
+            (DialTarget::Socket(path), _) => {
+                Stream::plain(Box::new(UnixStream::connect(path).await.map_err(Error::Socket)?))
+            }
+        })
     }
 
-    async fn tunnel(&self, proxy: &Address, target: &Address) -> Result<Box<dyn Io>, Error> {
+    async fn tunnel(&self, proxy: &Address, target: &Address) -> Result<Stream, Error> {
         let (dial, to) = (self.clone(), proxy.clone());
         let to_proxy = tower::service_fn(move |_: Uri| {
             let (dial, to) = (dial.clone(), to.clone());

@@ -1,6 +1,7 @@
 //! A transport-independent connection to a server.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -22,6 +23,14 @@ pub struct Stream {
     pub(crate) is_proxied: bool,
     /// Whether ALPN selected HTTP/2.
     pub(crate) negotiated_h2: bool,
+    /// The source address, before any NAT. `None` unless the connection uses TCP.
+    pub local_ip: Option<IpAddr>,
+}
+
+impl Stream {
+    pub(crate) fn plain(io: Box<dyn Io>) -> Self {
+        Self { io, is_proxied: false, negotiated_h2: false, local_ip: None }
+    }
 }
 
 impl Connection for Stream {

@@ -6,6 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures::TryFutureExt;
 use parking_lot::Mutex;
 use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::address::Address;
@@ -39,6 +40,8 @@ pub struct Route {
     pub origin: watch::Sender<Option<Origin>>,
     /// The member's address while its DNS record is stale.
     pub source_ip: Mutex<Option<IpAddr>>,
+    /// This process's address on its last connection to the member.
+    pub local_ip: Mutex<Option<IpAddr>>,
     /// The traffic that uses the reserve connection.
     pub on_reserve: Mutex<Vec<Traffic>>,
 }
@@ -105,7 +108,7 @@ impl PeerConnector {
         let route = self.addresses.route(self.target);
         let resolution = route.source_ip.lock().map_or(Resolution::LastKnown, Resolution::Fixed);
         let dial = self.dial.clone().with_resolution(resolution);
-        let connecting = self.try_urls(&dial);
+        let connecting = self.try_urls(&dial).inspect_ok(|stream| *route.local_ip.lock() = stream.local_ip);
         route.connections.track(connecting, self.timing.fetch).await
     }
 

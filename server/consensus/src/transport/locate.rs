@@ -7,6 +7,7 @@
 //! and a process that responds at the URL takes precedence. Replacement requests are verified without this fallback.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use quorate_member::process_id::ProcessId;
 use quorate_proto::peer::ProbeRequest;
@@ -19,12 +20,16 @@ use crate::headers::PROCESS_HEADER;
 
 /// The sender's `--initial-advertise-peer-urls`, if it has `--unsafe-advertise-source-address`.
 const ADVERTISED_HEADER: &str = "x-quorate-advertised";
+/// The source address as the sender sees it. Behind a proxy, the receiver sees the proxy's.
+const LOCAL_IP_HEADER: &str = "x-quorate-local-ip";
 
 /// The sender of a probe.
 #[derive(Clone)]
 pub struct Origin {
     nonce: u64,
     ip: IpAddr,
+    /// The address that the process reports, once it has connected.
+    local_ip: Option<IpAddr>,
     /// The member's peer URLs that the process advertises.
     urls: Vec<String>,
 }
@@ -68,6 +73,9 @@ impl Transport {
         for url in self.advertised_urls.iter().filter_map(|url| url.parse().ok()) {
             request.metadata_mut().append(ADVERTISED_HEADER, url);
         }
+        if let Some(ip) = self.addresses.route(target).local_ip.lock().and_then(|ip| ip.to_string().parse().ok()) {
+            request.metadata_mut().insert(LOCAL_IP_HEADER, ip);
+        }
         request
     }
 
@@ -76,9 +84,10 @@ impl Transport {
         let Some(nonce) = headers.get(PROCESS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok()) else {
             return;
         };
+        let local_ip = headers.get(LOCAL_IP_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         let mut urls = self.urls(from);
         urls.retain(|url| headers.get_all(ADVERTISED_HEADER).iter().any(|advertised| advertised == url));
-        self.addresses.route(from).origin.send_replace(Some(Origin { nonce, ip, urls }));
+        self.addresses.route(from).origin.send_replace(Some(Origin { nonce, ip, local_ip, urls }));
     }
 
     /// Returns whether a member runs elsewhere than its peer URLs resolve to.
@@ -102,11 +111,14 @@ impl Transport {
     }
 
     async fn locate(&self, target: u64, origin: Origin, route: &Route, processes: &mut Processes) {
-        let at_url = self.fetch_nonce(target, &self.urls(target), Resolution::LastKnown).await;
-        if at_url.is_none()
-            && self.fetch_nonce(target, &origin.urls, Resolution::Fixed(origin.ip)).await != Some(origin.nonce)
-        {
-            return;
+        // A process at the URL would have connections. Once the source address has some, the next check waits longer.
+        let timeout = if route.connections.any_established() { self.timing.connect } else { self.timing.ping };
+        let at_url = self.fetch_nonce(target, &self.urls(target), Resolution::LastKnown, timeout).await;
+        // The first probes lack the local address.
+        let mut origin = route.origin.borrow().clone().filter(|later| later.nonce == origin.nonce).unwrap_or(origin);
+        if at_url.is_none() {
+            let Some(ip) = self.find_source(target, &origin).await else { return };
+            origin.ip = ip;
         }
         let source_ip = at_url.is_none().then_some(origin.ip);
         let before = std::mem::replace(&mut *route.source_ip.lock(), source_ip);
@@ -123,10 +135,28 @@ impl Transport {
         }
     }
 
+    /// Returns the source address at which the sender of a probe responds.
+    async fn find_source(&self, target: u64, origin: &Origin) -> Option<IpAddr> {
+        let check = async |ip| {
+            let nonce = self.fetch_nonce(target, &origin.urls, Resolution::Fixed(ip), self.timing.connect).await;
+            (nonce == Some(origin.nonce)).then_some(ip)
+        };
+        match check(origin.ip).await {
+            None => check(origin.local_ip.filter(|ip| *ip != origin.ip)?).await,
+            found => found,
+        }
+    }
+
     /// Returns the nonce of the member's process at `urls`.
-    async fn fetch_nonce(&self, member_id: u64, urls: &[String], resolution: Resolution) -> Option<u64> {
+    async fn fetch_nonce(
+        &self,
+        member_id: u64,
+        urls: &[String],
+        resolution: Resolution,
+        timeout: Duration,
+    ) -> Option<u64> {
         let dial = self.dial.clone().with_resolution(resolution);
-        let mut found = ProcessId::fetch_all(&dial, urls, self.timing.connect).await.into_iter();
+        let mut found = ProcessId::fetch_all(&dial, urls, timeout).await.into_iter();
         Some(found.find(|found| (found.cluster_id, found.member_id) == (self.identity.cluster_id, member_id))?.nonce)
     }
 }
@@ -143,7 +173,7 @@ mod tests {
 
     #[test]
     fn connections_are_aborted_only_if_member_has_changed_hosts() {
-        let origin = |nonce, host| Origin { nonce, ip: [127, 0, 0, host].into(), urls: Vec::new() };
+        let origin = |nonce, host| Origin { nonce, ip: [127, 0, 0, host].into(), local_ip: None, urls: Vec::new() };
         let mut processes = Processes::default();
         for (case, origin, at_url, aborts) in [
             ("first contact", origin(1, 1), Some(1), false),
@@ -186,8 +216,11 @@ mod tests {
         };
         assert!(!uses_source(&[]).await);
         assert!(uses_source(&urls).await);
+        let original = original.listen(8).unwrap();
+        let despite_silent_url = tokio::time::timeout(TEST_TIMEOUT / 2, uses_source(&urls));
+        assert_eq!(despite_silent_url.await, Ok(true));
         ours.connector(PEER_ID, &[]).connect().await.unwrap();
-        tokio::spawn(serve_process_id(original.listen(1).unwrap(), 7));
+        tokio::spawn(serve_process_id(original, 7));
         assert!(!uses_source(&urls).await);
     }
 }
