@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::guarantees;
 use super::trial::Deployment::*;
 use super::trial::{Condition, Event, Trial, Workload};
+use super::{compare, guarantees};
 use crate::Error;
 use crate::binaries::Flavour;
 use crate::certs::{CertSpec, TestCa};
@@ -282,7 +282,7 @@ impl Cluster {
     pub async fn has_other_leader_than(&self, at: usize) -> bool {
         let others = self.measured().into_iter().filter(|&other| other != at);
         let metrics = futures::future::join_all(others.map(|other| self.metrics(other))).await;
-        metrics.iter().flatten().any(|metrics| metrics.contains("\netcd_server_is_leader 1"))
+        metrics.iter().flatten().any(|metrics| compare::sum(metrics, "etcd_server_is_leader") > 0.0)
     }
 
     pub async fn wait_until_healthy(&mut self, at: usize) -> Result<(), Error> {

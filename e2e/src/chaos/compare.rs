@@ -43,7 +43,7 @@ const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds_count";
 const ACTIVE_PEERS: &str = "etcd_network_active_peers";
 
 /// Metrics, and the allowed ratios of a member's value to etcd's.
-const METRICS: [(&str, Ratios); 15] = [
+const METRICS: [(&str, Ratios); 13] = [
     ("etcd_server_has_leader", 1.0..=1.0),
     ("etcd_server_quota_backend_bytes", 1.0..=1.0),
     (ACTIVE_PEERS, 0.6..=f64::INFINITY),
@@ -52,14 +52,14 @@ const METRICS: [(&str, Ratios); 15] = [
     ("etcd_network_peer_received_bytes_total", NOT_ZERO),
     ("etcd_network_client_grpc_sent_bytes_total", NOT_ZERO),
     ("etcd_network_client_grpc_received_bytes_total", NOT_ZERO),
-    ("etcd_server_proposals_committed_total", 0.05..=20.0),
-    ("etcd_server_proposals_applied_total", 0.05..=20.0),
     ("etcd_disk_wal_fsync_duration_seconds_count", NOT_ZERO),
     ("etcd_disk_backend_commit_duration_seconds_count", NOT_ZERO),
     ("etcd_mvcc_put_total", NOT_ZERO),
     ("etcd_mvcc_range_total", NOT_ZERO),
     ("etcd_debugging_mvcc_watcher_total", NOT_ZERO),
 ];
+const ENTRY_METRICS: [(&str, Ratios); 2] =
+    [("etcd_server_proposals_committed_total", 0.05..=20.0), ("etcd_server_proposals_applied_total", 0.05..=20.0)];
 
 pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     let mut found = Differences::new();
@@ -89,7 +89,8 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
             found.insert(Symptom::Elections(stage), figures);
         }
     }
-    for (&resource, &own) in &ours.peaks {
+    // If etcd refused `member add`, it had no new member that could exit.
+    for (&resource, &own) in ours.peaks.iter().filter(|peak| *peak.0 != Resource::Exits || etcd.failures.is_empty()) {
         if let Some(control) = etcd.peaks.get(&resource).filter(|&&control| own > allowance(resource, control)) {
             found.insert(Symptom::Usage(resource), format!("a member has {own} {resource}; etcd {control}"));
         }
@@ -98,7 +99,10 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     if etcd.failures.is_empty() && ours.failures.is_empty() {
         // Other watchers are slow only for moments.
         let slow = trial.has(Workload::StuckWatchers).then_some(("etcd_debugging_mvcc_slow_watcher_total", 0.5..=2.0));
-        found.extend(METRICS.iter().chain(&slow).filter_map(|(name, ratios)| wrong_metric(etcd, ours, name, ratios)));
+        // Refused puts aren't proposed.
+        let entries = ENTRY_METRICS.iter().filter(|_| !trial.has(Condition::NearlyFullDisks));
+        let metrics = METRICS.iter().chain(entries).chain(&slow);
+        found.extend(metrics.filter_map(|(name, ratios)| wrong_metric(etcd, ours, name, ratios)));
         found.extend(too_many_peers(trial, etcd, ours));
     }
     found
@@ -106,8 +110,8 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
 
 /// Returns the shortest outage of any client's writes, or 0 if the cluster didn't recover.
 fn failover_seconds(stage: &StageReport) -> f64 {
-    let writes = stage.probes.iter().filter(|(probe, _)| probe.name == "writes" && stage.is_served());
-    writes.map(|(_, own)| own.outage_seconds).reduce(f64::min).unwrap_or_default()
+    let writes = stage.probes.iter().filter(|(probe, _)| probe.name == "writes");
+    writes.map(|(_, own)| own.outage_seconds).reduce(f64::min).filter(|_| stage.is_served()).unwrap_or_default()
 }
 
 fn unavailability(trial: &Trial, etcd: &StageReport, ours: &StageReport, failover: f64) -> Option<String> {
@@ -196,7 +200,7 @@ pub(super) fn has_peers(metrics: &str, peers: usize) -> bool {
 }
 
 /// Adds up a metric over all labels.
-fn sum(metrics: &str, name: &str) -> f64 {
+pub(super) fn sum(metrics: &str, name: &str) -> f64 {
     let series = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
     series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).fold(0.0, |sum, value| sum + value)
 }

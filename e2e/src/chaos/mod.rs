@@ -23,7 +23,7 @@ mod trial;
 pub use cluster::Cluster;
 pub use conditions::NEARLY_FULL_FREE_BYTES;
 pub use report::Report;
-pub use run::run;
+pub use run::{Timeouts, run};
 pub use search::{Options, Search};
 pub use side_by_side::SideBySide;
 pub use trial::Trial;

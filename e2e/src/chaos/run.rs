@@ -21,15 +21,24 @@ const STAGE_SECONDS: f64 = 8.0;
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs the trial, and leaves this thread in its network namespace. A stage ends when clients are served, or after
-/// `timeout`. Returns an error only if the harness fails.
-pub async fn run(trial: &Trial, server: &Path, timeout: Duration) -> Result<Report, Error> {
+#[derive(Clone, Copy)]
+pub struct Timeouts {
+    /// Ends a stage in which clients aren't served.
+    pub stage: Duration,
+    /// Ends the retries of a command.
+    pub command: Duration,
+}
+
+/// Runs the trial, and leaves this thread in its network namespace. Returns an error only if the harness fails.
+pub async fn run(trial: &Trial, server: &Path, timeouts: Timeouts) -> Result<Report, Error> {
     let mut cluster = Cluster::prepare(trial, server).await?;
     let mut report = Report::default();
     match set_up(&mut cluster).await {
         Ok(clients) => {
-            cluster.timeout = timeout;
-            Run { cluster: &mut cluster, report: &mut report, clients, stages: Vec::new() }.complete().await?;
+            cluster.timeout = timeouts.command;
+            Run { cluster: &mut cluster, report: &mut report, clients, timeouts, stages: Vec::new() }
+                .complete()
+                .await?;
         }
         Err(error) => drop(report.failures.insert(Stage::SetUp, error.with_causes())),
     }
@@ -54,6 +63,7 @@ struct Run<'a> {
     cluster: &'a mut Cluster,
     report: &'a mut Report,
     clients: Clients,
+    timeouts: Timeouts,
     stages: Vec<Observed>,
 }
 
@@ -135,7 +145,7 @@ impl Run<'_> {
             _ => STAGE_SECONDS,
         };
         let earliest = (acted + 2.0).max(start + least_seconds);
-        let latest = (acted + STAGE_SECONDS).max(start + self.cluster.timeout.as_secs_f64());
+        let latest = (acted + STAGE_SECONDS).max(start + self.timeouts.stage.as_secs_f64());
         let mut observed = Observed { stage, span: acted..acted, targets };
         while observed.span.end < earliest || observed.span.end < latest && !self.is_served(&observed) {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -168,7 +178,7 @@ impl Run<'_> {
     }
 
     async fn check(self) {
-        let Self { cluster, report, clients, stages } = self;
+        let Self { cluster, report, clients, stages, .. } = self;
         report.metrics = settled_metrics(cluster).await;
         let connected = OffsetDateTime::now_utc() - Duration::from_secs_f64(clients.now());
         let (mut results, mut failure) = clients.finish().await;
@@ -219,7 +229,8 @@ async fn settled_metrics(cluster: &Cluster) -> BTreeMap<usize, String> {
     let (deadline, peers) = (Instant::now() + RECONNECT_TIMEOUT, cluster.measured().len().saturating_sub(1));
     loop {
         let mut metrics = BTreeMap::new();
-        for at in cluster.measured() {
+        // The etcd member of a mixed cluster isn't under test.
+        for at in cluster.measured().into_iter().filter(|&at| cluster.members[at].binary == cluster.server) {
             metrics.insert(at, cluster.metrics(at).await.unwrap_or_default());
         }
         if metrics.values().all(|metrics| compare::has_peers(metrics, peers)) || Instant::now() > deadline {

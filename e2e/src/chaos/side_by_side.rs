@@ -8,12 +8,14 @@ use tokio::sync::watch;
 
 use super::compare::{Differences, compare};
 use super::report::{Report, Stage};
-use super::run::run;
+use super::run::{Timeouts, run};
 use super::trial::Trial;
 use crate::Error;
 use crate::binaries::Flavour;
 
-const STAGE_TIMEOUT: Duration = Duration::from_secs(20);
+const ETCD_TIMEOUTS: Timeouts = Timeouts { stage: Duration::from_secs(20), command: Duration::from_secs(20) };
+/// Commands get the same margin as outages, because etcd may finish just before its timeout.
+const OWN_TIMEOUTS: Timeouts = Timeouts { command: Duration::from_secs(33), ..ETCD_TIMEOUTS };
 
 pub struct SideBySide {
     pub server: PathBuf,
@@ -26,10 +28,11 @@ pub struct SideBySide {
 impl SideBySide {
     /// Returns the reports of etcd and of the server under test, and their differences.
     pub fn run(&self, trial: &Trial) -> Result<([Report; 2], Differences), Error> {
-        let servers = [Flavour::Upstream.etcd()?, self.server.clone()];
+        let servers = [(Flavour::Upstream.etcd()?, ETCD_TIMEOUTS), (self.server.clone(), OWN_TIMEOUTS)];
         // Each side needs a thread, which enters its network namespace.
         let [etcd, ours] = std::thread::scope(|scope| {
-            let threads = servers.map(|server| scope.spawn(move || self.run_side(trial, &server)));
+            let threads =
+                servers.map(|(server, timeouts)| scope.spawn(move || self.run_side(trial, &server, timeouts)));
             threads.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
         });
         let reports = [etcd?, ours?];
@@ -47,12 +50,12 @@ impl SideBySide {
         self.output.join(format!("trial {trial}").trim().replace(' ', "_"))
     }
 
-    fn run_side(&self, trial: &Trial, server: &Path) -> Result<Report, Error> {
+    fn run_side(&self, trial: &Trial, server: &Path, timeouts: Timeouts) -> Result<Report, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let mut interrupted = self.interrupted.clone();
         runtime.map_err(Error::io("starting a runtime"))?.block_on(async {
             tokio::select! {
-                report = Box::pin(run(trial, server, STAGE_TIMEOUT)) => report,
+                report = Box::pin(run(trial, server, timeouts)) => report,
                 _ = interrupted.wait_for(|is_set| *is_set) => {
                     Err(Error::Unexpected { what: "the trial is unfinished".into(), detail: "interrupted".into() })
                 }

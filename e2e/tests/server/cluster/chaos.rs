@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::chaos::{self, Cluster, NEARLY_FULL_FREE_BYTES, Report};
+use quorate_e2e::chaos::{self, Cluster, NEARLY_FULL_FREE_BYTES, Report, Timeouts};
 use rustix::process::Signal;
 
-const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUTS: Timeouts = Timeouts { stage: Duration::from_secs(60), command: Duration::from_secs(60) };
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
@@ -185,7 +185,7 @@ pub async fn deploy(trial: &str) -> Cluster {
 /// Runs the trial, and checks the guarantees.
 async fn checked(trial: &str) -> Report {
     let server = Flavour::under_test().etcd().unwrap();
-    let report = chaos::run(&trial.parse().unwrap(), &server, STAGE_TIMEOUT).await.unwrap();
+    let report = chaos::run(&trial.parse().unwrap(), &server, TIMEOUTS).await.unwrap();
     assert!(report.violations.is_empty() && report.failures.is_empty(), "{report}");
     assert!(report.history.writes > 0 && report.history.reads > 0, "{report}");
     report
