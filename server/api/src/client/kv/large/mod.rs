@@ -19,7 +19,6 @@ use quorate_machine::threads;
 pub use reader::Reader;
 pub use sections::KvResponse;
 use sections::Sections;
-use tokio::runtime::Handle;
 use tonic::{Response, Status};
 
 use crate::coop;
@@ -147,11 +146,9 @@ impl Body for Frames {
 /// Frees the remaining pairs if the client disconnects before it has read everything.
 impl Drop for Frames {
     fn drop(&mut self) {
-        if self.sections.pairs() > MANY_PAIRS
-            && let Ok(runtime) = Handle::try_current()
-        {
+        if self.sections.pairs() > MANY_PAIRS {
             let rest = std::mem::take(&mut self.sections);
-            runtime.spawn_blocking(|| drop(rest));
+            threads::clean_up(|| drop(rest));
         }
     }
 }
