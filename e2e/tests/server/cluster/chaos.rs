@@ -133,7 +133,7 @@ async fn removal_that_leaves_no_quorum_is_reported_as_done() {
 #[tokio::test]
 #[ignore = "needs root, tools"]
 async fn etcd_leader_stays_while_all_fsyncs_exceed_election_timeout() {
-    let mut cluster = deploy("etcd-leader").await;
+    let cluster = deploy("etcd-leader").await;
     // Commits etcd's backend now, so that its fsync doesn't add to the WAL's.
     cluster.etcdctl("defrag").await.unwrap();
     let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();

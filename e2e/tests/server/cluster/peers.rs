@@ -9,6 +9,8 @@ use quorate_e2e::wait::{self, Check};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::chaos::deploy;
+
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Waits until a metric is positive for exactly `peers` peers.
@@ -87,6 +89,36 @@ async fn append_connection_closes_without_the_announced_pings() {
     let cluster = Cluster::builder(Flavour::Quorate, 2).start().await.unwrap();
     let mut stream = upgrade(&cluster, "appends").await;
     tokio::time::timeout(WAIT_TIMEOUT, stream.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn large_append_is_sent_once_over_slow_link() {
+    const BYTES: usize = 1_000_000;
+    let mut cluster = deploy("proxy").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    let follower = client.status().await.unwrap().header().unwrap().member_id();
+    let upgraded = format!(r#"{follower:x}","path":"/quorate/framed/appends"#);
+    cluster.machines.member_mut(0).unwrap().process.wait_for_log(&upgraded).await.unwrap();
+    let link = cluster.machines.proxy(1).unwrap();
+    // The append takes more than two election timeouts.
+    link.throttle(Some(400_000));
+    let before = link.forwarded_bytes();
+    client.put("large", vec![0; BYTES], None).await.unwrap();
+    client.put("next", "", None).await.unwrap();
+    let sent = (link.forwarded_bytes() - before) as usize;
+    assert!((BYTES..BYTES * 3 / 2).contains(&sent), "{sent}");
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn follower_reads_although_its_requests_take_several_election_timeouts() {
+    let cluster = deploy("proxy").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    client.put("key", "", None).await.unwrap();
+    let follower = cluster.machines.peer_address(1).into();
+    cluster.machines.proxy(0).unwrap().delay_from(follower, Duration::from_millis(1200));
+    assert_eq!(client.get("key", None).await.unwrap().count(), 1);
 }
 
 /// Opens a framed connection to the second member, in the name of the first.

@@ -76,8 +76,8 @@ impl ReadIndex {
             return Ok(self.confirm_leadership(None).await?.index);
         }
         let call = self.local.transport.read_index(leader, self.logged_vote());
-        // One round trip to the leader, and at most one from there to a quorum.
-        match tokio::time::timeout(2 * self.local.transport.timing().rpc, call).await {
+        // The request may wait behind large proposals, and a retry would wait as long.
+        match tokio::time::timeout(self.local.transport.timing().inactivity, call).await {
             Ok(Ok(index)) => Ok(index),
             Ok(Err(_)) | Err(_) => Err(Error::Timeout),
         }

@@ -168,28 +168,33 @@ impl Receiver {
             }
             // After the last request, the follower owes the end of the stream.
             silent_ticks += u32::from(!self.in_flight.is_empty() || self.in_flight.is_closed());
-            if is_stalled(&self.transport, self.protocol, silent_ticks) || own_term(&self.transport) != self.opened_in {
+            if self.is_stalled(silent_ticks) || own_term(&self.transport) != self.opened_in {
                 mark!("raft: silent append stream is aborted");
                 return Some(Err(RPCError::Network(NetworkError::from_string("the follower acknowledges nothing"))));
             }
+        }
+    }
+
+    /// Returns whether to abort a stream whose follower has owed a response for `silent_ticks`, which are an election
+    /// timeout apart.
+    fn is_stalled(&self, silent_ticks: u32) -> bool {
+        let (transport, timing) = (&self.transport, self.transport.timing());
+        let is_full = transport.integrity().heartbeats().is_some_and(|state| state.is_full(transport.own_id()));
+        match self.protocol {
+            // The link may only be slow. The next stream would send the same entries again.
+            Protocol::Framed if transport.is_responsive(self.target) && !is_full => {
+                silent_ticks * timing.rpc >= timing.inactivity
+            }
+            // Return to gRPC, whose pings distinguish a slow disk from a lost connection.
+            Protocol::Framed => silent_ticks >= 2,
+            // openraft doesn't purge entries that are in flight, so a leader with a full disk could never free WAL space.
+            Protocol::Grpc => silent_ticks >= 10 && is_full,
         }
     }
 }
 
 fn own_term(transport: &Transport) -> Option<u64> {
     Some(transport.integrity().wal()?.state()?.term)
-}
-
-/// Returns whether to abort a stream whose follower has owed a response for `silent_ticks`, which are an election timeout
-/// apart.
-fn is_stalled(transport: &Transport, protocol: Protocol, silent_ticks: u32) -> bool {
-    let is_full = || transport.integrity().heartbeats().is_some_and(|state| state.is_full(transport.own_id()));
-    match protocol {
-        // Return to gRPC, whose pings distinguish a slow disk from a lost connection.
-        Protocol::Framed => silent_ticks >= 2,
-        // openraft doesn't purge entries that are in flight, so a leader with a full disk could never free WAL space.
-        Protocol::Grpc => silent_ticks >= 10 && is_full(),
-    }
 }
 
 /// Pulls each requested item of `input` in a task, which completes even if the returned stream isn't polled again.
