@@ -58,7 +58,8 @@ struct State {
     server: Option<Server>,
     active_since: Option<Instant>,
     has_full_disk: bool,
-    has_failed_probe: bool,
+    /// Whether the last probe has succeeded, and the peer hasn't become inactive since.
+    accepts_posts: bool,
     /// The streams to the peer by [`Stream`], each with the server that requested it.
     streams: [Option<(queue::Sender, Server)>; 2],
     /// The streams from before the peer was unresponsive. They may be half-open, so they are used only until new
@@ -118,7 +119,7 @@ impl Peer {
     /// Returns whether neither a stream nor a POST would deliver a proposal.
     pub fn is_unreachable(&self) -> bool {
         let state = self.state.lock();
-        state.has_failed_probe && state.active_since.is_none() && state.stream_for(Kind::Prop).is_none()
+        !state.accepts_posts && state.active_since.is_none() && state.stream_for(Kind::Prop).is_none()
     }
 
     pub fn set_server(&self, server: Server) {
@@ -310,6 +311,7 @@ impl Peer {
             self.state.lock().suspect_streams();
             self.unresponsive.notify_waiters();
         }
+        self.state.lock().accepts_posts = false;
         self.activity_changed.notify_one();
         self.local.options.observer.active(self.id, false);
         self.report_loss();
@@ -341,7 +343,7 @@ impl Peer {
             self.end_suspect_streams().await;
             let started = Instant::now();
             let result = self.client.call(client::probe()).await;
-            self.state.lock().has_failed_probe = result.is_err();
+            self.state.lock().accepts_posts = result.is_ok();
             if result.is_ok() {
                 options.observer.round_trip(self.id, started.elapsed());
             }
