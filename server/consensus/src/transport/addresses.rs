@@ -142,6 +142,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::testing::TEST_TIMEOUT;
 
     fn update(addresses: &Addresses, urls: &[String]) {
         addresses.update(&HashMap::from([(1, urls)]));
@@ -162,7 +163,7 @@ mod tests {
             fallback_urls: vec![former_url.clone()],
             addresses: addresses.clone(),
             dial: Dialer::default(),
-            timing: Timing::new(Duration::from_secs(10), Duration::from_secs(10)),
+            timing: Timing::new(TEST_TIMEOUT, TEST_TIMEOUT),
         };
         peer_connector.connect().await.unwrap();
         update(&addresses, std::slice::from_ref(&former_url));
