@@ -21,6 +21,7 @@ use crate::port::Port;
 /// Maximum number of delayed chunks in one direction of a connection.
 const MAX_QUEUED_CHUNKS: usize = 1024;
 const CHUNK_BYTES: usize = 16 << 10;
+const SYN_RETRANSMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A proxy that forwards connections. Dropping it closes them.
 #[derive(Debug)]
@@ -144,8 +145,12 @@ async fn accept(listener: TcpListener, target: SocketAddr, state: Arc<State>) {
 
 async fn forward(near: TcpStream, target: SocketAddr, state: Arc<State>) {
     let (Ok(source), Ok(destination)) = (near.peer_addr(), near.local_addr()) else { return };
-    // On a real network, TCP's handshake takes a round trip before any data is sent.
-    tokio::time::sleep(2 * state.delay(source)).await;
+    // On a real network, TCP's handshake takes a round trip before any data is sent. If the delay ends
+    // meanwhile, a retransmitted SYN completes it.
+    let started = Instant::now();
+    while let Some(remaining) = (2 * state.delay(source)).checked_sub(started.elapsed()) {
+        tokio::time::sleep(remaining.min(SYN_RETRANSMIT_INTERVAL)).await;
+    }
     // If the member doesn't listen yet, the client must connect again.
     let Ok(far) = TcpStream::connect(target).await else { return };
     // Nagle's algorithm would add up to 40 ms to the delay.

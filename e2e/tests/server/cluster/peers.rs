@@ -101,13 +101,14 @@ async fn large_append_is_sent_once_over_slow_link() {
     let upgraded = format!(r#"{follower:x}","path":"/quorate/framed/appends"#);
     cluster.machines.member_mut(0).unwrap().process.wait_for_log(&upgraded).await.unwrap();
     let link = cluster.machines.proxy(1).unwrap();
-    // The append takes more than two election timeouts.
-    link.throttle(Some(400_000));
+    // The append takes longer than a ping may.
+    link.throttle(Some(150_000));
     let before = link.forwarded_bytes();
-    client.put("large", vec![0; BYTES], None).await.unwrap();
-    client.put("next", "", None).await.unwrap();
-    let sent = (link.forwarded_bytes() - before) as usize;
-    assert!((BYTES..BYTES * 3 / 2).contains(&sent), "{sent}");
+    let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    leader.put("large", vec![0; BYTES], None).await.unwrap();
+    cluster.wait_until_healthy(1).await.unwrap();
+    let sent = (cluster.machines.proxy(1).unwrap().forwarded_bytes() - before) as usize;
+    assert!((BYTES..BYTES * 11 / 10).contains(&sent), "{sent}");
 }
 
 #[tokio::test]
@@ -119,6 +120,37 @@ async fn follower_reads_although_its_requests_take_several_election_timeouts() {
     let follower = cluster.machines.peer_address(1).into();
     cluster.machines.proxy(0).unwrap().delay_from(follower, Duration::from_millis(1200));
     assert_eq!(client.get("key", None).await.unwrap().count(), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn member_is_reached_at_second_url_if_proxy_at_first_one_closes_connections() {
+    let mut cluster = deploy("proxy").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    let id = client.status().await.unwrap().header().unwrap().member_id();
+    // Peer URLs are sorted.
+    cluster.machines.forward_port(1, 9000).await.unwrap();
+    let direct = format!("http://{}:9000", cluster.machines.peer_address(1));
+    client.member_update(id, [cluster.peer_url(1), direct]).await.unwrap();
+    cluster.machines.proxy(1).unwrap().cut();
+    cluster
+        .retry("a put", async |cluster| cluster.ctl(&[1])?.run(&["put", "key", "value"]).await?.success())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn member_rejoins_although_first_responses_take_seconds() {
+    let mut cluster = deploy("proxy").await;
+    cluster.kill(1).await.unwrap();
+    // The handshake and the first request take two round trips.
+    cluster.machines.proxy(1).unwrap().delay(Duration::from_millis(600));
+    cluster.start(1).unwrap();
+    cluster
+        .retry("a put", async |cluster| cluster.ctl(&[1])?.run(&["put", "key", "value"]).await?.success())
+        .await
+        .unwrap();
 }
 
 /// Opens a framed connection to the second member, in the name of the first.

@@ -10,13 +10,14 @@ use parking_lot::Mutex;
 use quorate_proto::peer::request_frame::Request;
 use quorate_proto::peer::response_frame::Response;
 use quorate_proto::peer::{AppendRequest, AppendResponseFrame, ProposeOutcome, RequestFrame, ResponseFrame};
+use tokio::sync::mpsc;
 
 use super::PeerHandler;
 use crate::native::read_index::Requester;
 use crate::transport::forward::MAX_RPCS_IN_FLIGHT;
 use crate::transport::framed::appends::{has_response, is_ping};
 use crate::transport::framed::calls::MAX_CALLS;
-use crate::transport::framed::keepalive::until_silent;
+use crate::transport::framed::keepalive::{until_silent, with_queued};
 use crate::transport::framed::{Connection, split};
 
 /// Number of responses after which they are sent, even if no client waits for them.
@@ -32,7 +33,14 @@ impl PeerHandler<'_> {
             true => until_silent(reader, self.0.local().transport.timing()).left_stream(),
             false => reader.right_stream(),
         };
-        let reader = reader.try_filter(|append| ready(!is_ping(append)));
+        let (respond, ping_responses) = mpsc::channel(1);
+        let reader = reader.try_filter(move |append| {
+            if has_pings && is_ping(append) {
+                // Fails only if a response is already queued.
+                let _ = respond.try_send(Ok(AppendResponseFrame::default()));
+            }
+            ready(!is_ping(append))
+        });
         // Whether each append in openraft's bounded pipeline gets a response.
         let wanted = Arc::new(Mutex::new(VecDeque::new()));
         let appends = reader.enumerate().scan(wanted.clone(), |wanted, (number, append)| {
@@ -41,7 +49,7 @@ impl PeerHandler<'_> {
         let responses = self.append_stream(appends).try_filter(move |_| ready(wanted.lock().pop_front() == Some(true)));
         let frames = responses
             .map_ok(|response| AppendResponseFrame { response: Some(response), has_readers: self.0.has_readers() });
-        frames.map_err(io::Error::other).forward(writer).await
+        with_queued(frames.map_err(io::Error::other), ping_responses).forward(writer).await
     }
 
     /// Serves the calls of member `from` until the connection ends or that member is removed.

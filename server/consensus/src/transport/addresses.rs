@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::TryFutureExt;
 use parking_lot::Mutex;
@@ -17,7 +18,6 @@ use super::activity_log::log_unhealthy;
 use super::connections::{Connections, Tracked};
 use super::locate::Origin;
 use super::{DEFAULT_PEER_PORT, Traffic};
-use crate::timing::Timing;
 
 /// Peer URLs by member ID, from the newest membership that this member knows.
 #[derive(Clone, Default)]
@@ -67,12 +67,14 @@ impl Addresses {
         self.0.lock().keys().copied().collect()
     }
 
-    /// Returns the member's current peer URLs, then its former ones. Empty for an unknown ID.
+    /// Returns the member's current peer URLs, the silent ones last, and then its former ones. Empty for an unknown ID.
     pub fn urls(&self, member: u64) -> Vec<String> {
         let known = self.0.lock();
         let Some(known) = known.get(&member) else { return Vec::new() };
         let former = known.former.iter().filter(|url| !known.current.contains(url));
-        known.current.iter().chain(former).cloned().collect()
+        let mut current = Vec::from_iter(&known.current);
+        current.sort_by_cached_key(|url| known.route.connections.last_silence(url));
+        current.into_iter().chain(former).cloned().collect()
     }
 
     /// Records the result of a connection attempt. Failures are logged with a rate limit.
@@ -95,7 +97,8 @@ pub struct PeerConnector {
     pub fallback_urls: Vec<String>,
     pub addresses: Addresses,
     pub dial: Dialer,
-    pub timing: Timing,
+    /// Connect timeout per URL.
+    pub timeout: Duration,
 }
 
 impl PeerConnector {
@@ -108,12 +111,12 @@ impl PeerConnector {
         let route = self.addresses.route(self.target);
         let resolution = route.source_ip.lock().map_or(Resolution::LastKnown, Resolution::Fixed);
         let dial = self.dial.clone().with_resolution(resolution);
-        let connecting = self.try_urls(&dial).inspect_ok(|stream| *route.local_ip.lock() = stream.local_ip);
-        route.connections.track(connecting, self.timing.fetch).await
+        let connecting = self.try_urls(&dial).inspect_ok(|(stream, _)| *route.local_ip.lock() = stream.local_ip);
+        route.connections.track(connecting).await
     }
 
-    /// Tries the peer's URLs in order, and returns the first connection that succeeds.
-    async fn try_urls(&self, dial: &Dialer) -> io::Result<dial::Stream> {
+    /// Tries the peer's URLs in order, and returns the first connection that succeeds, with its URL.
+    async fn try_urls(&self, dial: &Dialer) -> io::Result<(dial::Stream, String)> {
         let urls = self.urls();
         let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "the member has no peer URL");
         // Report only the first URL's error, because the others are fallbacks.
@@ -121,7 +124,7 @@ impl PeerConnector {
             match self.connect_to(dial, url).await {
                 Ok(stream) => {
                     self.addresses.record_attempt(self.target, Ok(()));
-                    return Ok(stream);
+                    return Ok((stream, url.clone()));
                 }
                 Err(error) if at == 0 => failure = io::Error::new(error.kind(), format!("{url}: {error}")),
                 Err(_) => {}
@@ -133,7 +136,7 @@ impl PeerConnector {
 
     async fn connect_to(&self, dial: &Dialer, url: &str) -> io::Result<dial::Stream> {
         let address = Address::parse(url, false)?.with_default_port(DEFAULT_PEER_PORT);
-        dial.connect_within(&address, self.timing.connect).await
+        dial.connect_within(&address, self.timeout).await
     }
 }
 
@@ -142,7 +145,6 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::testing::TEST_TIMEOUT;
 
     fn update(addresses: &Addresses, urls: &[String]) {
         addresses.update(&HashMap::from([(1, urls)]));
@@ -163,7 +165,7 @@ mod tests {
             fallback_urls: vec![former_url.clone()],
             addresses: addresses.clone(),
             dial: Dialer::default(),
-            timing: Timing::new(TEST_TIMEOUT, TEST_TIMEOUT),
+            timeout: Duration::from_secs(10),
         };
         peer_connector.connect().await.unwrap();
         update(&addresses, std::slice::from_ref(&former_url));

@@ -1,5 +1,7 @@
 //! Pipelines appends to a follower, and matches its responses with them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
@@ -62,6 +64,7 @@ pub fn pipeline(transport: Transport, target: u64, protocol: Protocol) -> (Sende
         protocol,
         in_flight,
         responses,
+        has_ping_response: Arc::default(),
     };
     (Sender { transport, target, protocol, sent, awaited: 0, responded, last: None, last_bytes: 0 }, receiver)
 }
@@ -127,6 +130,8 @@ pub struct Receiver {
     opened_in: Option<u64>,
     in_flight: mpsc::Receiver<InFlight>,
     responses: watch::Sender<usize>,
+    /// Whether a framed connection has shown since the last tick that it still works.
+    pub has_ping_response: Arc<AtomicBool>,
 }
 
 impl Receiver {
@@ -166,6 +171,10 @@ impl Receiver {
             if let Ok(response) = tokio::time::timeout(tick, responses.next()).await {
                 return Some(response?.map_err(rpc_error));
             }
+            // On a slow link, the next stream would only send the same entries again.
+            if self.has_ping_response.swap(false, Ordering::Relaxed) && !self.has_full_disk() {
+                silent_ticks = 0;
+            }
             // After the last request, the follower owes the end of the stream.
             silent_ticks += u32::from(!self.in_flight.is_empty() || self.in_flight.is_closed());
             if self.is_stalled(silent_ticks) || own_term(&self.transport) != self.opened_in {
@@ -178,18 +187,16 @@ impl Receiver {
     /// Returns whether to abort a stream whose follower has owed a response for `silent_ticks`, which are an election
     /// timeout apart.
     fn is_stalled(&self, silent_ticks: u32) -> bool {
-        let (transport, timing) = (&self.transport, self.transport.timing());
-        let is_full = transport.integrity().heartbeats().is_some_and(|state| state.is_full(transport.own_id()));
         match self.protocol {
-            // The link may only be slow. The next stream would send the same entries again.
-            Protocol::Framed if transport.is_responsive(self.target) && !is_full => {
-                silent_ticks * timing.rpc >= timing.inactivity
-            }
             // Return to gRPC, whose pings distinguish a slow disk from a lost connection.
             Protocol::Framed => silent_ticks >= 2,
             // openraft doesn't purge entries that are in flight, so a leader with a full disk could never free WAL space.
-            Protocol::Grpc => silent_ticks >= 10 && is_full,
+            Protocol::Grpc => silent_ticks >= 10 && self.has_full_disk(),
         }
+    }
+
+    fn has_full_disk(&self) -> bool {
+        self.transport.integrity().heartbeats().is_some_and(|state| state.is_full(self.transport.own_id()))
     }
 }
 
@@ -213,8 +220,6 @@ pub fn pull_in_tasks<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::{FutureExt, StreamExt};
     use openraft::storage::RaftLogStorage;
     use quorate_store::backend::MemoryBackend;

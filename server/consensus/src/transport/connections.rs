@@ -1,18 +1,21 @@
 //! Tracks the outbound connections to one peer, whichever library owns them.
 
+use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
-use tokio::time::{Sleep, sleep};
+
+/// How long a URL stays marked as silent.
+const SILENCE_TTL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct Connections {
@@ -20,31 +23,34 @@ pub struct Connections {
     open: Mutex<Vec<oneshot::Receiver<()>>>,
     /// The number of open connections on which the peer has sent data.
     established: AtomicUsize,
+    silent_urls: Mutex<HashMap<String, Instant>>,
     closed: Notify,
 }
 
 impl Connections {
-    /// The connection fails unless data arrives within `response_timeout`, because a proxy accepts connections before it
-    /// has reached the peer.
+    /// `connecting` returns a stream and its URL.
     pub async fn track<S>(
         self: &Arc<Self>,
-        connecting: impl Future<Output = io::Result<S>>,
-        response_timeout: Duration,
+        connecting: impl Future<Output = io::Result<(S, String)>>,
     ) -> io::Result<Tracked<S>> {
         let (mut registration, receiver) = oneshot::channel();
         self.open.lock().retain_mut(|connection| connection.now_or_never().is_none());
         self.open.lock().push(receiver);
-        let stream = tokio::select! {
+        let (stream, url) = tokio::select! {
             biased;
             () = registration.cancellation() => Err(aborted()),
             connected = connecting => connected,
         }?;
-        let response_deadline = Some(Box::pin(sleep(response_timeout)));
-        Ok(Tracked { stream, response_deadline, registration, connections: self.clone() })
+        Ok(Tracked { stream, silent_url: Some(url), registration, connections: self.clone() })
     }
 
     pub fn any_established(&self) -> bool {
         self.established.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns when a recent connection to `url` ended without any response, as behind a proxy that can't reach the peer.
+    pub fn last_silence(&self, url: &str) -> Option<Instant> {
+        self.silent_urls.lock().get(url).copied().filter(|at| at.elapsed() < SILENCE_TTL)
     }
 
     /// Fails all connections and connection attempts.
@@ -64,8 +70,8 @@ fn aborted() -> io::Error {
 
 pub struct Tracked<S> {
     stream: S,
-    /// `None` after the first read.
-    response_deadline: Option<Pin<Box<Sleep>>>,
+    /// The URL, until the peer has sent data.
+    silent_url: Option<String>,
     registration: oneshot::Sender<()>,
     /// Keeps the registration alive if the peer isn't a known member, or stops being one.
     connections: Arc<Connections>,
@@ -73,16 +79,14 @@ pub struct Tracked<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Tracked<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if Pin::new(&mut self.stream).poll_read(cx, buf)?.is_ready() {
-            if self.response_deadline.take().is_some() {
-                self.connections.established.fetch_add(1, Ordering::Relaxed);
-            }
-            return Poll::Ready(Ok(()));
+        let before = buf.filled().len();
+        if Pin::new(&mut self.stream).poll_read(cx, buf)?.is_pending() {
+            return self.registration.poll_canceled(cx).map(|()| Err(aborted()));
         }
-        if self.response_deadline.as_mut().is_some_and(|deadline| deadline.poll_unpin(cx).is_ready()) {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "no response on a new connection")));
+        if buf.filled().len() > before && self.silent_url.take().is_some() {
+            self.connections.established.fetch_add(1, Ordering::Relaxed);
         }
-        self.registration.poll_canceled(cx).map(|()| Err(aborted()))
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -96,7 +100,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
 
 impl<S> Drop for Tracked<S> {
     fn drop(&mut self) {
-        if self.response_deadline.is_none() {
+        if let Some(url) = self.silent_url.take() {
+            self.connections.silent_urls.lock().insert(url, Instant::now());
+        } else {
             self.connections.established.fetch_sub(1, Ordering::Relaxed);
         }
         self.connections.closed.notify_one();
@@ -107,38 +113,32 @@ impl<S> Drop for Tracked<S> {
 mod tests {
     use std::future::{pending, ready};
 
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::time::timeout;
+    use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::testing::TEST_TIMEOUT;
 
     #[tokio::test]
     async fn abort_fails_pending_reads_and_connection_attempts() {
         let (connections, (ours, _theirs)) = (Arc::<Connections>::default(), tokio::io::duplex(1));
-        let mut open = connections.track(ready(Ok(ours)), TEST_TIMEOUT).await.unwrap();
+        let mut open = connections.track(ready(Ok((ours, String::new())))).await.unwrap();
         let (read, attempt, ()) =
-            futures::join!(open.read_u8(), connections.track::<()>(pending(), TEST_TIMEOUT), async {
-                connections.abort()
-            });
+            futures::join!(open.read_u8(), connections.track::<()>(pending()), async { connections.abort() });
         assert!(read.is_err() && attempt.is_err());
         assert!(connections.closed().now_or_never().is_none());
         drop(open);
         connections.closed().await;
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_first_response_has_deadline() {
-        for responds in [false, true] {
-            let (connections, (ours, mut theirs)) = (Arc::<Connections>::default(), tokio::io::duplex(1));
-            let mut open = connections.track(ready(Ok(ours)), TEST_TIMEOUT).await.unwrap();
-            if responds {
-                theirs.write_u8(0).await.unwrap();
-            }
-            let stays_open = timeout(2 * TEST_TIMEOUT, open.read_u16()).await.is_err();
-            assert_eq!([stays_open, connections.any_established()], [responds; 2]);
+    #[tokio::test]
+    async fn only_data_establishes_connection() {
+        for (response, is_established) in [("", false), ("data", true)] {
+            let connections = Arc::<Connections>::default();
+            let mut open = connections.track(ready(Ok((response.as_bytes(), "url".into())))).await.unwrap();
+            open.read_to_end(&mut Vec::new()).await.unwrap();
+            assert_eq!(connections.any_established(), is_established);
             drop(open);
             assert!(!connections.any_established());
+            assert_eq!(connections.last_silence("url").is_none(), is_established);
         }
     }
 }

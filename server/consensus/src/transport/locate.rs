@@ -111,8 +111,9 @@ impl Transport {
     }
 
     async fn locate(&self, target: u64, origin: Origin, route: &Route, processes: &mut Processes) {
-        // A process at the URL would have connections. Once the source address has some, the next check waits longer.
-        let timeout = if route.connections.any_established() { self.timing.connect } else { self.timing.ping };
+        // Once the source address has connections, the next check waits longer.
+        let has_lost_contact = processes.current.is_some() && !route.connections.any_established();
+        let timeout = if has_lost_contact { self.timing.ping } else { self.timing.connect };
         let at_url = self.fetch_nonce(target, &self.urls(target), Resolution::LastKnown, timeout).await;
         // The first probes lack the local address.
         let mut origin = route.origin.borrow().clone().filter(|later| later.nonce == origin.nonce).unwrap_or(origin);
@@ -193,7 +194,8 @@ mod tests {
         let response = format!("HTTP/1.0 200 OK\r\n\r\n{{\"cluster_id\":1,\"member_id\":{PEER_ID},\"nonce\":{nonce}}}");
         while let Ok((mut stream, _)) = listener.accept().await {
             if stream.read(&mut [0; 1024]).await.is_ok_and(|count| count > 0) {
-                stream.write_all(response.as_bytes()).await.unwrap();
+                // The client may have timed out.
+                let _ = stream.write_all(response.as_bytes()).await;
             }
         }
     }
@@ -208,19 +210,21 @@ mod tests {
         tokio::spawn(serve_process_id(TcpListener::bind((ip, port)).await.unwrap(), theirs.process_id.nonce));
         ours.addresses.update(&HashMap::from([(PEER_ID, &urls[..])]));
         let route = ours.addresses.route(PEER_ID);
-        let uses_source = async |advertised: &[String]| {
+        let uses_source = async |advertised: &[String], current| {
             ours.on_probe(PEER_ID, ip, theirs.clone().with_advertised_urls(advertised).probe_request(1).metadata());
             let origin = route.origin.borrow().clone().unwrap();
-            ours.locate(PEER_ID, origin, &route, &mut Processes::default()).await;
+            ours.locate(PEER_ID, origin, &route, &mut Processes { current, ..Processes::default() }).await;
             ours.has_stale_dns(PEER_ID)
         };
-        assert!(!uses_source(&[]).await);
-        assert!(uses_source(&urls).await);
+        assert!(!uses_source(&[], None).await);
+        assert!(uses_source(&urls, None).await);
         let original = original.listen(8).unwrap();
-        let despite_silent_url = tokio::time::timeout(TEST_TIMEOUT / 2, uses_source(&urls));
-        assert_eq!(despite_silent_url.await, Ok(true));
+        let at_first_contact = tokio::time::timeout(2 * ours.timing.ping, uses_source(&urls, None));
+        assert!(at_first_contact.await.is_err(), "the URL may only be slow");
+        let former = route.origin.borrow().clone();
+        assert_eq!(tokio::time::timeout(TEST_TIMEOUT / 2, uses_source(&urls, former)).await, Ok(true));
         ours.connector(PEER_ID, &[]).connect().await.unwrap();
         tokio::spawn(serve_process_id(original, 7));
-        assert!(!uses_source(&urls).await);
+        assert!(!uses_source(&urls, None).await);
     }
 }

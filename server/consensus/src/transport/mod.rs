@@ -228,7 +228,7 @@ impl Transport {
             fallback_urls: peer_urls.to_vec(),
             addresses: self.addresses.clone(),
             dial: self.dial.clone(),
-            timing: self.timing,
+            timeout: self.timing.connect,
         }
     }
 

@@ -203,8 +203,13 @@ impl RaftNetworkV2<C> for Network {
                 let (reported, demand) = transport.demands.register(target);
                 let input = commits::defer(input, demand).boxed();
                 let (sender, receiver) = pipeline(transport, target, Protocol::Framed);
-                let responses =
-                    appends::send(connection, sender.requests(input), reported, self.transport.timing().keepalive);
+                let responses = appends::send(
+                    connection,
+                    sender.requests(input),
+                    reported,
+                    self.transport.timing().keepalive,
+                    receiver.has_ping_response.clone(),
+                );
                 return Ok(receiver.results(responses).boxed());
             }
             // End this stream once a framed connection is ready. openraft then opens the next one.

@@ -1,8 +1,11 @@
 //! The leader's side of an append stream on a framed connection.
 
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use quorate_proto::peer::{AppendRequest, AppendResponse, AppendResponseFrame};
 use tokio::sync::{oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -30,16 +33,20 @@ pub(crate) fn send(
     appends: impl Stream<Item = AppendRequest> + Send + 'static,
     demand: watch::Sender<Demand>,
     ping_interval: Duration,
+    has_ping_response: Arc<AtomicBool>,
 ) -> impl Stream<Item = Result<AppendResponse, Status>> + Unpin {
     let (reader, writer) = split::<AppendResponseFrame, AppendRequest>(connection);
     // After a write error, reading fails too.
     let sending = AbortOnDropHandle::new(tokio::spawn(with_pings(appends, ping_interval).map(Ok).forward(writer)));
-    reader.map(move |frame| {
+    let frames = reader.map_err(|error| Status::aborted(error.to_string()));
+    frames.try_filter_map(move |AppendResponseFrame { response, has_readers }| {
         let _keep = &sending;
-        let AppendResponseFrame { response, has_readers } =
-            frame.map_err(|error| Status::aborted(error.to_string()))?;
-        demand.send_if_modified(|demand| std::mem::replace(&mut demand.has_readers, has_readers) != has_readers);
-        Ok(response.unwrap_or_default())
+        if response.is_some() {
+            demand.send_if_modified(|demand| std::mem::replace(&mut demand.has_readers, has_readers) != has_readers);
+        } else {
+            has_ping_response.store(true, Ordering::Relaxed);
+        }
+        ready(Ok(response))
     })
 }
 
@@ -53,7 +60,7 @@ pub struct Upgrade {
 impl Upgrade {
     /// Returns a future that completes once [`take`](Self::take) has a connection.
     pub fn prepare(&mut self, transport: Transport, target: u64) -> impl Future<Output = ()> + use<> {
-        let (ready, opened) = oneshot::channel();
+        let (sender, opened) = oneshot::channel();
         self.opened = Some(opened);
         let interval = transport.upgrade_interval();
         let remaining = self.last_success.map(|at| interval.saturating_sub(at.elapsed())).unwrap_or_default();
@@ -63,7 +70,7 @@ impl Upgrade {
             loop {
                 if let Some(connection) = transport.open_framed(target, APPENDS_PATH).await {
                     // Fails only if the replication has stopped.
-                    let _ = ready.send(connection);
+                    let _ = sender.send(connection);
                     return;
                 }
                 tokio::time::sleep(interval).await;

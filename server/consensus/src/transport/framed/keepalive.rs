@@ -5,12 +5,22 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use quorate_member::wakeups;
+use tokio::sync::mpsc;
 
 use crate::timing::Timing;
 
 /// Adds an empty message to `messages` once per `interval`.
 pub fn with_pings<M: Default>(messages: impl Stream<Item = M>, interval: Duration) -> impl Stream<Item = M> + Unpin {
     with_ticks(messages, interval).map(Option::unwrap_or_default)
+}
+
+/// Adds the messages of `queue` until `messages` ends.
+pub fn with_queued<M>(messages: impl Stream<Item = M>, mut queue: mpsc::Receiver<M>) -> impl Stream<Item = M> {
+    let mut messages = Box::pin(messages);
+    stream::poll_fn(move |cx| match queue.poll_recv(cx) {
+        Poll::Ready(Some(message)) => Poll::Ready(Some(message)),
+        _ => messages.poll_next_unpin(cx),
+    })
 }
 
 /// Ends `frames` after a silence that would have made the sender close the connection.

@@ -12,7 +12,7 @@ pub(crate) mod keepalive;
 
 use std::io;
 use std::marker::PhantomData;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, try_join};
@@ -38,6 +38,9 @@ pub const PINGS_HEADER: &str = "x-quorate-pings";
 pub const APPENDS_PATH: &str = "/quorate/framed/appends";
 pub const CALLS_PATH: &str = "/quorate/framed/calls";
 
+/// How often a frame that is still arriving counts as a ping.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
 /// An upgraded connection.
 pub type Connection = Box<dyn Io>;
 
@@ -50,11 +53,19 @@ pub(crate) fn split<In: Message + Default, Out: Message>(connection: Connection)
 }
 
 /// Each frame is a 32-bit big-endian length, followed by a message of that length.
-pub(crate) struct Codec<M>(LengthDelimitedCodec, PhantomData<M>);
+///
+/// While a frame arrives slowly, the decoder yields empty messages. They replace the pings that wait behind it.
+pub(crate) struct Codec<M> {
+    frames: LengthDelimitedCodec,
+    /// When the incomplete frame began to arrive, or last counted as a ping.
+    last_progress: Option<Instant>,
+    message: PhantomData<M>,
+}
 
 impl<M> Codec<M> {
     fn new() -> Self {
-        Self(LengthDelimitedCodec::builder().max_frame_length(MAX_MESSAGE_BYTES).new_codec(), PhantomData)
+        let frames = LengthDelimitedCodec::builder().max_frame_length(MAX_MESSAGE_BYTES).new_codec();
+        Self { frames, last_progress: None, message: PhantomData }
     }
 }
 
@@ -63,7 +74,15 @@ impl<M: Message + Default> Decoder for Codec<M> {
     type Error = io::Error;
 
     fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<M>> {
-        Ok(self.0.decode(buffer)?.map(|frame| M::decode(frame.freeze())).transpose()?)
+        if let Some(frame) = self.frames.decode(buffer)? {
+            self.last_progress = None;
+            return Ok(Some(M::decode(frame.freeze())?));
+        }
+        if buffer.is_empty() || self.last_progress.get_or_insert_with(Instant::now).elapsed() < PROGRESS_INTERVAL {
+            return Ok(None);
+        }
+        self.last_progress = Some(Instant::now());
+        Ok(Some(M::default()))
     }
 }
 
