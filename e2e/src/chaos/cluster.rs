@@ -56,8 +56,9 @@ pub struct Member {
     pub is_excluded: bool,
     /// The value of `--initial-cluster`, if the member joined a running cluster.
     pub joined: Option<String>,
-    /// How often the member exited by itself.
+    /// How often the member exited by itself, before and after it has `joined`.
     pub exits: u64,
+    pub joiner_exits: u64,
     pub crash: Option<ExitStatus>,
     started: Instant,
 }
@@ -83,6 +84,7 @@ impl Cluster {
                 is_excluded: false,
                 joined: None,
                 exits: 0,
+                joiner_exits: 0,
                 crash: None,
                 started: Instant::now(),
             });
@@ -203,7 +205,11 @@ impl Cluster {
     pub fn supervise(&mut self) -> Result<(), Error> {
         for at in 0..self.members.len() {
             if self.has_exited(at)? && self.members[at].started.elapsed() > RESTART_INTERVAL {
-                self.members[at].exits += 1;
+                let member = &mut self.members[at];
+                match member.joined {
+                    None => member.exits += 1,
+                    Some(_) => member.joiner_exits += 1,
+                }
                 self.start(at)?;
             }
         }

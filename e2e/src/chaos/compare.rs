@@ -31,6 +31,8 @@ impl Symptom {
     }
 }
 
+/// Shorter commands differ by chance, for example by the wait for a strict reconfiguration check.
+const SLOW_COMMAND_SECONDS: f64 = 20.0;
 /// Some probes send so few requests that one or two failures are a large share.
 const MIN_FAILURES: usize = 3;
 
@@ -64,6 +66,7 @@ const ENTRY_METRICS: [(&str, Ratios); 2] =
 pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
     let mut found = Differences::new();
     found.extend(ours.violations.first().map(|violation| (Symptom::Violation, violation.clone())));
+    found.extend(slow_commands(etcd, ours));
     for (&stage, failure) in &ours.failures {
         // Without these stages, the guarantees are unchecked.
         if etcd.failures.is_empty() || matches!(stage, Stage::SetUp | Stage::Checks) {
@@ -90,7 +93,9 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
         }
     }
     // If etcd refused `member add`, it had no new member that could exit.
-    for (&resource, &own) in ours.peaks.iter().filter(|peak| *peak.0 != Resource::Exits || etcd.failures.is_empty()) {
+    for (&resource, &own) in
+        ours.peaks.iter().filter(|peak| *peak.0 != Resource::JoinerExits || etcd.failures.is_empty())
+    {
         if let Some(control) = etcd.peaks.get(&resource).filter(|&&control| own > allowance(resource, control)) {
             found.insert(Symptom::Usage(resource), format!("a member has {own} {resource}; etcd {control}"));
         }
@@ -106,6 +111,14 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
         found.extend(too_many_peers(trial, etcd, ours));
     }
     found
+}
+
+fn slow_commands(etcd: &Report, ours: &Report) -> impl Iterator<Item = (Symptom, String)> {
+    ours.command_seconds.iter().filter_map(|(&stage, &own)| {
+        let control = etcd.command_seconds.get(&stage)?;
+        let figures = format!("{stage}: the commands took {own:.1} s; etcd {control:.1} s");
+        (own > SLOW_COMMAND_SECONDS.max(1.5 * control + 3.0)).then_some((Symptom::FailedCommand(stage), figures))
+    })
 }
 
 /// Returns the shortest outage of any client's writes, or 0 if the cluster didn't recover.
@@ -170,8 +183,8 @@ fn allowed_elections(trial: &Trial, expected: u64) -> u64 {
 fn allowance(resource: Resource, etcd: u64) -> u64 {
     match resource {
         // If etcd exits too, the count only shows how quickly a start fails.
-        Resource::Exits if etcd > 0 => u64::MAX,
-        Resource::Exits | Resource::LongComputations => 0,
+        Resource::Exits | Resource::JoinerExits if etcd > 0 => u64::MAX,
+        Resource::Exits | Resource::JoinerExits | Resource::LongComputations => 0,
         Resource::Threads => 2 * etcd + 24,
         Resource::MemoryMib | Resource::DiskMib => 2 * etcd + 128,
         Resource::LogLines => 3 * etcd + 100,
@@ -259,5 +272,22 @@ mod tests {
         let etcd = Report { spared_leader: [Stage::Conditions].into(), ..report(1.0, 0.0, true) };
         assert_eq!(symptoms(&etcd, &report(9.0, 0.0, true)), []);
         assert_eq!(symptoms(&etcd, &report(9.0, 0.0, false)), [Symptom::Unavailable(Stage::Conditions)]);
+    }
+
+    #[test]
+    fn slow_command_counts_unless_etcd_is_about_as_slow() {
+        let took = |seconds| Report { command_seconds: [(Stage::Recovery, seconds)].into(), ..Report::default() };
+        assert_eq!(symptoms(&took(1.0), &took(21.0)), [Symptom::FailedCommand(Stage::Recovery)]);
+        assert_eq!(symptoms(&took(19.0), &took(21.0)), []);
+    }
+
+    #[test]
+    fn failed_command_of_etcd_excuses_only_exits_of_new_members() {
+        let peaks = |count| [(Resource::Exits, count), (Resource::JoinerExits, count)].into();
+        let etcd = Report { failures: [(Stage::Recovery, String::new())].into(), peaks: peaks(0), ..Report::default() };
+        assert_eq!(
+            symptoms(&etcd, &Report { peaks: peaks(1), ..Report::default() }),
+            [Symptom::Usage(Resource::Exits)]
+        );
     }
 }

@@ -13,6 +13,8 @@ pub struct Report {
     pub stages: BTreeMap<Stage, StageReport>,
     /// The commands that kept failing.
     pub failures: BTreeMap<Stage, String>,
+    /// How long the commands of the other stages took.
+    pub command_seconds: BTreeMap<Stage, f64>,
     /// The stages whose event hit a member while another one led.
     pub spared_leader: BTreeSet<Stage>,
     pub violations: Vec<String>,
@@ -40,6 +42,7 @@ pub enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     Exits,
+    JoinerExits,
     /// On the threads that send heartbeats. Only development builds log them.
     LongComputations,
     Threads,
@@ -137,6 +140,7 @@ impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Resource::Exits => "exits",
+            Resource::JoinerExits => "exits after `member add`",
             Resource::LongComputations => "long computations",
             Resource::Threads => "threads",
             Resource::MemoryMib => "MiB of anonymous memory",

@@ -125,7 +125,8 @@ impl Run<'_> {
         let start = self.clients.now();
         match act(self.cluster, &self.clients).await {
             Err(error @ Error::Timeout { .. }) => drop(self.report.failures.insert(stage, error.to_string())),
-            acted => acted?,
+            Err(error) => return Err(error),
+            Ok(()) => drop(self.report.command_seconds.insert(stage, self.clients.now() - start)),
         }
         let acted = self.clients.now();
         let mut targets: Vec<String> = self.cluster.measured().iter().map(|at| format!("m{at}")).collect();
@@ -170,6 +171,7 @@ impl Run<'_> {
             let volumes = member.wal_volume.iter().chain([&member.data_volume]);
             let disk_bytes = volumes.map(|volume| volume.used_bytes()).sum::<Result<u64, _>>()?;
             self.report.record_usage(Resource::Exits, member.exits);
+            self.report.record_usage(Resource::JoinerExits, member.joiner_exits);
             self.report.record_usage(Resource::Threads, usage.threads);
             self.report.record_usage(Resource::MemoryMib, usage.anonymous_bytes >> 20);
             self.report.record_usage(Resource::DiskMib, disk_bytes >> 20);

@@ -14,7 +14,7 @@ use crate::Error;
 use crate::binaries::Flavour;
 
 const ETCD_TIMEOUTS: Timeouts = Timeouts { stage: Duration::from_secs(20), command: Duration::from_secs(20) };
-/// Commands get the same margin as outages, because etcd may finish just before its timeout.
+/// etcd may finish a command just before its timeout, so ours includes the margin of the comparison.
 const OWN_TIMEOUTS: Timeouts = Timeouts { command: Duration::from_secs(33), ..ETCD_TIMEOUTS };
 
 pub struct SideBySide {
