@@ -135,8 +135,14 @@ mod tests {
         let (reported, demand) = member.local().transport.demands.register(PEER_ID);
         assert!(!member.has_readers());
         member.prepare_read(true).await.unwrap();
-        let responses = framed::appends::send(Box::new(ours), futures::stream::iter(appends), reported, TEST_TIMEOUT)
-            .map(Result::unwrap);
+        let responses = framed::appends::send(
+            Box::new(ours),
+            futures::stream::iter(appends),
+            reported,
+            TEST_TIMEOUT,
+            Arc::default(),
+        )
+        .map(Result::unwrap);
         let (count, served) =
             tokio::join!(responses.count(), PeerHandler(&member).serve_framed_appends(PEER_ID, Box::new(theirs), true));
         served.unwrap();

@@ -12,7 +12,7 @@ pub(crate) mod keepalive;
 
 use std::io;
 use std::marker::PhantomData;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, try_join};
@@ -25,6 +25,7 @@ use quorate_telemetry::traffic::Metered;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Io;
 use tokio::io::{ReadHalf, WriteHalf};
+use tokio::time::Instant;
 use tokio_util::codec::{Decoder, Encoder, FramedRead, FramedWrite, LengthDelimitedCodec};
 
 use super::Transport;
@@ -157,8 +158,8 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn frame_is_decoded_once_it_is_complete() {
+    #[tokio::test(start_paused = true)]
+    async fn frame_is_decoded_once_it_is_complete() {
         let (mut codec, mut encoded, mut buffer) = (Codec::new(), BytesMut::new(), BytesMut::new());
         codec.encode(LogId { term: 2, index: 3 }, &mut encoded).unwrap();
         assert_eq!(encoded[..], [0, 0, 0, 4, 8, 2, 16, 3]);
@@ -173,6 +174,17 @@ mod tests {
     fn oversized_and_invalid_frames_are_errors() {
         for frame in [&[0x80, 0, 0, 0][..], &[0, 0, 0, 1, 8]] {
             assert!(Codec::<LogId>::new().decode(&mut frame.into()).is_err(), "{frame:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_frame_counts_as_one_ping_per_interval() {
+        let (mut codec, mut buffer) = (Codec::new(), BytesMut::from(&[0, 0, 0, 4, 8][..]));
+        for byte in [2, 16] {
+            assert_eq!(codec.decode(&mut buffer).unwrap(), None);
+            tokio::time::advance(PROGRESS_INTERVAL).await;
+            buffer.put_u8(byte);
+            assert_eq!(codec.decode(&mut buffer).unwrap(), Some(LogId::default()));
         }
     }
 }
