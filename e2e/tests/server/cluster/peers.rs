@@ -141,16 +141,16 @@ async fn member_is_reached_at_second_url_if_proxy_at_first_one_closes_connection
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn member_rejoins_although_first_responses_take_seconds() {
+async fn connections_open_although_first_responses_take_seconds() {
     let mut cluster = deploy("proxy").await;
     cluster.kill(1).await.unwrap();
-    // The handshake and the first request take two round trips.
-    cluster.machines.proxy(1).unwrap().delay(Duration::from_millis(600));
+    let source = cluster.machines.peer_address(1).into();
+    for at in [0, 2] {
+        // The handshake and the first request take two round trips.
+        cluster.machines.proxy(at).unwrap().delay_from(source, Duration::from_millis(600));
+    }
     cluster.start(1).unwrap();
-    cluster
-        .retry("a put", async |cluster| cluster.ctl(&[1])?.run(&["put", "key", "value"]).await?.success())
-        .await
-        .unwrap();
+    cluster.wait_until_healthy(1).await.unwrap();
 }
 
 /// Opens a framed connection to the second member, in the name of the first.
