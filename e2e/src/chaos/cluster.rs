@@ -287,8 +287,11 @@ impl Cluster {
     /// Asks the other voters, because etcd doesn't notice with a hung disk that it has been deposed.
     pub async fn has_other_leader_than(&self, at: usize) -> bool {
         let others = self.measured().into_iter().filter(|&other| other != at);
-        let metrics = futures::future::join_all(others.map(|other| self.metrics(other))).await;
-        metrics.iter().flatten().any(|metrics| compare::sum(metrics, "etcd_server_is_leader") > 0.0)
+        futures::future::join_all(others.map(|other| self.is_leader(other))).await.contains(&true)
+    }
+
+    pub async fn is_leader(&self, at: usize) -> bool {
+        self.metrics(at).await.is_ok_and(|metrics| compare::sum(&metrics, "etcd_server_is_leader") > 0.0)
     }
 
     pub async fn wait_until_healthy(&mut self, at: usize) -> Result<(), Error> {

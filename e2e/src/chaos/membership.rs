@@ -41,7 +41,18 @@ impl Cluster {
     }
 
     pub async fn transfer_leadership(&mut self, to: usize) -> Result<(), Error> {
-        self.change("move-leader", to, |listed| Some(format!("move-leader {}", listed?.id))).await
+        self.retry("move-leader", async |cluster| {
+            let Some(target) = cluster.list().await?.remove(&to) else { return Ok(()) };
+            // etcdctl needs the leader's endpoint, and a member with a hung disk may still lead.
+            let endpoints = match cluster.frozen {
+                Some((hung, _)) if !cluster.has_other_leader_than(hung).await && cluster.is_leader(hung).await => {
+                    vec![hung]
+                }
+                _ => cluster.measured(),
+            };
+            cluster.ctl(&endpoints)?.run(&["move-leader", &target.id]).await?.success().map(drop)
+        })
+        .await
     }
 
     /// Runs the command that the machine's entry in the member list calls for, if any.

@@ -53,6 +53,12 @@ async fn leader_with_hung_wal_is_replaced_once_commits_need_it() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn leader_with_hung_wal_transfers_leadership_on_request() {
+    assert_served("hung-leader-disk transfer-leadership").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn paused_member_rejoins_although_certificates_have_expired() {
     assert_served("expired-certificates pause-leader").await;
 }
