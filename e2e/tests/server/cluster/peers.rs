@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::machines::PEER_PORT;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Check};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -137,6 +138,21 @@ async fn member_is_reached_at_second_url_if_proxy_at_first_one_closes_connection
         .retry("a put", async |cluster| cluster.ctl(&[1])?.run(&["put", "key", "value"]).await?.success())
         .await
         .unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn restart_behind_proxy_does_not_move_traffic_to_url_of_another_member() {
+    let mut cluster = deploy("proxy").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    let id = client.status().await.unwrap().header().unwrap().member_id();
+    let wrong = format!("http://{}:{PEER_PORT}", cluster.machines.peer_address(2));
+    client.member_update(id, [cluster.peer_url(1), wrong]).await.unwrap();
+    cluster.kill(1).await.unwrap();
+    cluster.machines.member_mut(0).unwrap().process.wait_for_log("peer became inactive").await.unwrap();
+    cluster.start(1).unwrap();
+    cluster.wait_until_healthy(1).await.unwrap();
+    assert!(!cluster.machines.member(1).unwrap().process.log().contains("failed to publish"));
 }
 
 #[tokio::test]

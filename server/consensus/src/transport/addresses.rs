@@ -28,6 +28,8 @@ struct PeerUrls {
     current: Vec<String>,
     /// The peer URLs before the last update. The member listens there until it restarts with the new ones.
     former: Vec<String>,
+    /// The URL at which the member was found after a failed probe.
+    preferred: Option<String>,
     warnings: Throttle,
     route: Arc<Route>,
 }
@@ -67,14 +69,22 @@ impl Addresses {
         self.0.lock().keys().copied().collect()
     }
 
-    /// Returns the member's current peer URLs, the silent ones last, and then its former ones. Empty for an unknown ID.
+    /// Returns the member's current peer URLs, the preferred one first, and then its former ones. Empty for an unknown ID.
     pub fn urls(&self, member: u64) -> Vec<String> {
         let known = self.0.lock();
         let Some(known) = known.get(&member) else { return Vec::new() };
         let former = known.former.iter().filter(|url| !known.current.contains(url));
         let mut current = Vec::from_iter(&known.current);
-        current.sort_by_cached_key(|url| known.route.connections.last_silence(url));
+        current.sort_by_key(|url| Some(*url) != known.preferred.as_ref());
         current.into_iter().chain(former).cloned().collect()
+    }
+
+    pub fn current_urls(&self, member: u64) -> Vec<String> {
+        self.0.lock().get(&member).map(|known| known.current.clone()).unwrap_or_default()
+    }
+
+    pub fn prefer(&self, member: u64, url: &str) {
+        self.0.lock().entry(member).and_modify(|known| known.preferred = Some(url.to_owned()));
     }
 
     /// Records the result of a connection attempt. Failures are logged with a rate limit.
@@ -111,12 +121,12 @@ impl PeerConnector {
         let route = self.addresses.route(self.target);
         let resolution = route.source_ip.lock().map_or(Resolution::LastKnown, Resolution::Fixed);
         let dial = self.dial.clone().with_resolution(resolution);
-        let connecting = self.try_urls(&dial).inspect_ok(|(stream, _)| *route.local_ip.lock() = stream.local_ip);
+        let connecting = self.try_urls(&dial).inspect_ok(|stream| *route.local_ip.lock() = stream.local_ip);
         route.connections.track(connecting).await
     }
 
-    /// Tries the peer's URLs in order, and returns the first connection that succeeds, with its URL.
-    async fn try_urls(&self, dial: &Dialer) -> io::Result<(dial::Stream, String)> {
+    /// Tries the peer's URLs in order, and returns the first connection that succeeds.
+    async fn try_urls(&self, dial: &Dialer) -> io::Result<dial::Stream> {
         let urls = self.urls();
         let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "the member has no peer URL");
         // Report only the first URL's error, because the others are fallbacks.
@@ -124,7 +134,7 @@ impl PeerConnector {
             match self.connect_to(dial, url).await {
                 Ok(stream) => {
                     self.addresses.record_attempt(self.target, Ok(()));
-                    return Ok((stream, url.clone()));
+                    return Ok(stream);
                 }
                 Err(error) if at == 0 => failure = io::Error::new(error.kind(), format!("{url}: {error}")),
                 Err(_) => {}

@@ -1,12 +1,10 @@
 //! Tracks the outbound connections to one peer, whichever library owns them.
 
-use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::channel::oneshot;
@@ -14,43 +12,30 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 
-/// How long a URL stays marked as silent.
-const SILENCE_TTL: Duration = Duration::from_secs(30);
-
 #[derive(Default)]
 pub struct Connections {
     /// Dropping a receiver aborts its connection.
     open: Mutex<Vec<oneshot::Receiver<()>>>,
     /// The number of open connections on which the peer has sent data.
     established: AtomicUsize,
-    silent_urls: Mutex<HashMap<String, Instant>>,
     closed: Notify,
 }
 
 impl Connections {
-    /// `connecting` returns a stream and its URL.
-    pub async fn track<S>(
-        self: &Arc<Self>,
-        connecting: impl Future<Output = io::Result<(S, String)>>,
-    ) -> io::Result<Tracked<S>> {
+    pub async fn track<S>(self: &Arc<Self>, connecting: impl Future<Output = io::Result<S>>) -> io::Result<Tracked<S>> {
         let (mut registration, receiver) = oneshot::channel();
         self.open.lock().retain_mut(|connection| connection.now_or_never().is_none());
         self.open.lock().push(receiver);
-        let (stream, url) = tokio::select! {
+        let stream = tokio::select! {
             biased;
             () = registration.cancellation() => Err(aborted()),
             connected = connecting => connected,
         }?;
-        Ok(Tracked { stream, silent_url: Some(url), registration, connections: self.clone() })
+        Ok(Tracked { stream, is_established: false, registration, connections: self.clone() })
     }
 
     pub fn any_established(&self) -> bool {
         self.established.load(Ordering::Relaxed) > 0
-    }
-
-    /// Returns when a recent connection to `url` ended without any response, as behind a proxy that can't reach the peer.
-    pub fn last_silence(&self, url: &str) -> Option<Instant> {
-        self.silent_urls.lock().get(url).copied().filter(|at| at.elapsed() < SILENCE_TTL)
     }
 
     /// Fails all connections and connection attempts.
@@ -70,8 +55,7 @@ fn aborted() -> io::Error {
 
 pub struct Tracked<S> {
     stream: S,
-    /// The URL, until the peer has sent data.
-    silent_url: Option<String>,
+    is_established: bool,
     registration: oneshot::Sender<()>,
     /// Keeps the registration alive if the peer isn't a known member, or stops being one.
     connections: Arc<Connections>,
@@ -83,7 +67,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tracked<S> {
         if Pin::new(&mut self.stream).poll_read(cx, buf)?.is_pending() {
             return self.registration.poll_canceled(cx).map(|()| Err(aborted()));
         }
-        if buf.filled().len() > before && self.silent_url.take().is_some() {
+        if buf.filled().len() > before && !std::mem::replace(&mut self.is_established, true) {
             self.connections.established.fetch_add(1, Ordering::Relaxed);
         }
         Poll::Ready(Ok(()))
@@ -100,9 +84,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
 
 impl<S> Drop for Tracked<S> {
     fn drop(&mut self) {
-        if let Some(url) = self.silent_url.take() {
-            self.connections.silent_urls.lock().insert(url, Instant::now());
-        } else {
+        if self.is_established {
             self.connections.established.fetch_sub(1, Ordering::Relaxed);
         }
         self.connections.closed.notify_one();
@@ -120,7 +102,7 @@ mod tests {
     #[tokio::test]
     async fn abort_fails_pending_reads_and_connection_attempts() {
         let (connections, (ours, _theirs)) = (Arc::<Connections>::default(), tokio::io::duplex(1));
-        let mut open = connections.track(ready(Ok((ours, String::new())))).await.unwrap();
+        let mut open = connections.track(ready(Ok(ours))).await.unwrap();
         let (read, attempt, ()) =
             futures::join!(open.read_u8(), connections.track::<()>(pending()), async { connections.abort() });
         assert!(read.is_err() && attempt.is_err());
@@ -133,12 +115,11 @@ mod tests {
     async fn only_data_establishes_connection() {
         for (response, is_established) in [("", false), ("data", true)] {
             let connections = Arc::<Connections>::default();
-            let mut open = connections.track(ready(Ok((response.as_bytes(), "url".into())))).await.unwrap();
+            let mut open = connections.track(ready(Ok(response.as_bytes()))).await.unwrap();
             open.read_to_end(&mut Vec::new()).await.unwrap();
             assert_eq!(connections.any_established(), is_established);
             drop(open);
             assert!(!connections.any_established());
-            assert_eq!(connections.last_silence("url").is_none(), is_established);
         }
     }
 }

@@ -8,6 +8,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::OptionFuture;
 use quorate_member::wakeups;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -76,7 +77,8 @@ impl Transport {
                 (Traffic::Snapshot, &log),
             ];
             let closed = results.into_iter().filter(|(_, result)| matches!(result, Err(ProbeError::Closed(_))));
-            self.use_reserve(target, route, closed.map(|(traffic, _)| traffic).collect()).await;
+            let reserve = self.use_reserve(target, route, closed.map(|(traffic, _)| traffic).collect());
+            futures::join!(reserve, OptionFuture::from((!are_open).then(|| self.choose_url(target))));
             if is_new {
                 // Only the next probe measures the round trip.
                 sleep(self.timing.heartbeat).await;
