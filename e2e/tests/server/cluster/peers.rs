@@ -177,7 +177,7 @@ async fn upgrade(cluster: &Cluster, kind: &str) -> TcpStream {
     let mut stream = TcpStream::connect(receiver.peer_url().trim_start_matches("http://")).await.unwrap();
     let upgrade = format!(
         "GET /quorate/framed/{kind} HTTP/1.1\r\nHost: peer\r\nConnection: upgrade\r\nUpgrade: quorate-framed/2\r\n\
-         x-etcd-cluster-id: {cluster_id:x}\r\nx-server-from: {from:x}\r\nx-raft-to: {to:x}\r\nx-quorate-pings: 1\r\n\r\n"
+         x-etcd-cluster-id: {cluster_id:x}\r\nx-server-from: {from:x}\r\nx-raft-to: {to:x}\r\nx-quorate-ping: 1\r\n\r\n"
     );
     stream.write_all(upgrade.as_bytes()).await.unwrap();
     let mut response = [0; 1024];

@@ -188,7 +188,7 @@ impl Receiver {
     /// timeout apart.
     fn is_stalled(&self, silent_ticks: u32) -> bool {
         match self.protocol {
-            // Return to gRPC, whose pings distinguish a slow disk from a lost connection.
+            // Return to gRPC, whose pings get responses even while appends wait for a slow disk.
             Protocol::Framed => silent_ticks >= 2,
             // openraft doesn't purge entries that are in flight, so a leader with a full disk could never free WAL space.
             Protocol::Grpc => silent_ticks >= 10 && self.has_full_disk(),
@@ -239,13 +239,26 @@ mod tests {
 
     #[tokio::test]
     async fn leader_with_full_disk_aborts_stalled_append_stream() {
+        assert_aborted_only_with_full_disk(Protocol::Grpc).await;
+    }
+
+    #[tokio::test]
+    async fn ping_responses_keep_framed_stream_open_unless_disk_is_full() {
+        assert_aborted_only_with_full_disk(Protocol::Framed).await;
+    }
+
+    async fn assert_aborted_only_with_full_disk(protocol: Protocol) {
         let (store, _writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
         let heartbeats = Arc::new(HeartbeatState::new(OWN_ID, store, || 1));
         let fixture = Fixture::new();
         let integrity = Integrity::new(OWN_ID, fixture.create_wal(&[OWN_ID]), heartbeats.clone());
         let transport = transport(Duration::from_millis(1)).with_integrity(Arc::new(integrity));
-        let (sender, receiver) = pipeline(transport, PEER_ID, Protocol::Grpc);
-        let results = receiver.results(futures::stream::pending());
+        let (sender, receiver) = pipeline(transport, PEER_ID, protocol);
+        let has_ping_response = receiver.has_ping_response.clone();
+        let results = receiver.results(futures::stream::poll_fn(|_| {
+            has_ping_response.store(protocol == Protocol::Framed, Ordering::Relaxed);
+            std::task::Poll::Pending
+        }));
         tokio::pin!(results);
         sender.sent.send(InFlight::default()).await.unwrap();
         let aborted = tokio::time::timeout(Duration::from_millis(100), results.next()).await;

@@ -34,8 +34,8 @@ use super::wire::MAX_MESSAGE_BYTES;
 
 /// The value of the `Upgrade` header.
 pub const PROTOCOL: &str = "quorate-framed/2";
-/// Set on the upgrade request and response by members that send and accept pings between appends.
-pub const PINGS_HEADER: &str = "x-quorate-pings";
+/// Set on the upgrade request and response by members that send pings between appends, and respond to them.
+pub const PINGS_HEADER: &str = "x-quorate-ping";
 pub const APPENDS_PATH: &str = "/quorate/framed/appends";
 pub const CALLS_PATH: &str = "/quorate/framed/calls";
 
