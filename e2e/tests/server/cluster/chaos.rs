@@ -99,6 +99,25 @@ async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn write_succeeds_through_member_of_mixed_cluster_that_receives_snapshot() {
+    let mut cluster = deploy("unfinalized frequent-snapshots proxy").await;
+    let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    let mut follower = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    let id = follower.status().await.unwrap().header().unwrap().member_id();
+    let links = [0, 1].map(|at| cluster.machines.proxy(at).unwrap());
+    links[0].cut_from(id);
+    links[1].cut();
+    for _ in 0..2000 {
+        leader.put("key", "value", None).await.unwrap();
+    }
+    links[1].throttle(Some(100_000));
+    links.iter().for_each(|link| link.heal());
+    cluster.machines.member_mut(1).unwrap().process.wait_for_log("receiving database snapshot").await.unwrap();
+    follower.put("key", "value", None).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn paused_member_rejoins_although_etcd_reads_half_open_streams() {
     let mut cluster = deploy("etcd-leader tls idle-drops").await;
     cluster.signal(1, Signal::STOP).unwrap();

@@ -1,7 +1,7 @@
 //! The switch to openraft. Every step is idempotent, and each later start repeats them: the WAL doesn't record
 //! truncations, and finds purged entries again until their segment is removed.
 
-use quorate_consensus::{self as consensus, Handle, Startup};
+use quorate_consensus::{Handle, Startup};
 use quorate_format::position::Position;
 use quorate_member::takeover::TakeoverState;
 use quorate_wal::{HardState, completion};
@@ -30,8 +30,10 @@ pub async fn start_native(
     let has_entry = store.applied().index >= entry.index || wal.term_of(entry.index) == Some(entry.term);
     let commit = if has_entry { entry.index } else { wal.commit_index().min(wal.last().index) };
     storage.apply_all(commit, |outcomes| requests.resolve(outcomes)).await?;
-    // A proposal that isn't before the finalize entry will never be committed, so it can be repeated.
-    requests.fail_proposals(|| if has_entry { consensus::Error::NotLeader } else { consensus::Error::LeaderFailed });
+    if !has_entry {
+        requests.on_skipped_entries();
+    }
+    requests.fail_proposals();
 
     let start = store.applied().min(entry);
     if store.flushed() < start {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_consensus::{self as consensus, Status};
+use quorate_consensus::Status;
 use quorate_raft::Action;
 use quorate_store::PreparedSnapshot;
 use quorate_wal::{HardState, completion};
@@ -61,8 +61,7 @@ impl Driver {
                 let prepared = snapshot.take().ok_or_else(|| std::io::Error::other("the snapshot has no database"))?;
                 self.storage.install(prepared, position).await?;
                 wal.purge_through(position, self.after_sync.callback()).await?;
-                // The snapshot may contain them.
-                self.requests.fail_proposals(|| consensus::Error::LeaderFailed);
+                self.requests.on_skipped_entries();
                 self.on_applied(Vec::new())?;
             }
             Action::Send(message) => self.send(message),

@@ -16,17 +16,23 @@ pub type Reply<T> = oneshot::Sender<Result<T, Error>>;
 /// Replies can't be delivered to callers that have timed out, so the results of `send` are ignored.
 #[derive(Default)]
 pub struct Requests {
-    /// By request ID, with the term in which each was proposed.
-    proposals: BTreeMap<u64, (u64, Reply<Response>)>,
+    /// By request ID.
+    proposals: BTreeMap<u64, Pending>,
     /// By context, with the term in which each was requested.
     reads: BTreeMap<Bytes, (u64, Reply<Position>)>,
     /// The term of the last applied entry at the previous tick.
     applied_term: u64,
 }
 
+struct Pending {
+    term: u64,
+    may_be_skipped: bool,
+    reply: Reply<Response>,
+}
+
 impl Requests {
     pub fn add_proposal(&mut self, id: u64, term: u64, reply: Reply<Response>) {
-        self.proposals.insert(id, (term, reply));
+        self.proposals.insert(id, Pending { term, may_be_skipped: false, reply });
     }
 
     pub fn add_read(&mut self, context: Bytes, term: u64, reply: Reply<Position>) {
@@ -35,7 +41,7 @@ impl Requests {
 
     pub fn resolve(&mut self, outcomes: Outcomes) {
         for (id, outcome) in outcomes {
-            if let Some((_, reply)) = self.proposals.remove(&id) {
+            if let Some(Pending { reply, .. }) = self.proposals.remove(&id) {
                 let _ = reply.send(outcome);
             }
         }
@@ -47,9 +53,16 @@ impl Requests {
         }
     }
 
-    pub fn fail_proposals(&mut self, error: impl Fn() -> Error) {
-        for (_, reply) in std::mem::take(&mut self.proposals).into_values() {
-            let _ = reply.send(Err(error()));
+    /// Records that some entries yield no outcomes, as with a snapshot. The proposals keep waiting, because most come
+    /// after those entries.
+    pub fn on_skipped_entries(&mut self) {
+        self.proposals.values_mut().for_each(|pending| pending.may_be_skipped = true);
+    }
+
+    /// A proposal that isn't before the finalize entry will never be committed, so it can be repeated.
+    pub fn fail_proposals(self) {
+        for Pending { may_be_skipped, reply, .. } in self.proposals.into_values() {
+            let _ = reply.send(Err(if may_be_skipped { Error::LeaderFailed } else { Error::NotLeader }));
         }
     }
 
@@ -62,9 +75,27 @@ impl Requests {
     /// Fails the proposals of earlier terms. That happens one tick late, because a former leader may still pass them on.
     pub fn tick(&mut self, applied_term: u64) {
         let settled = std::mem::replace(&mut self.applied_term, applied_term);
-        for (_, (_, reply)) in self.proposals.extract_if(.., |_, (term, reply)| *term < settled || reply.is_closed()) {
+        let ended = self.proposals.extract_if(.., |_, pending| pending.term < settled || pending.reply.is_closed());
+        for (_, Pending { reply, .. }) in ended {
             let _ = reply.send(Err(Error::LeaderFailed));
         }
         self.reads.retain(|_, (_, reply)| !reply.is_closed());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proposal_that_snapshot_may_contain_is_not_repeated() {
+        let mut requests = Requests::default();
+        let ((first, mut before), (second, mut after)) = (oneshot::channel(), oneshot::channel());
+        requests.add_proposal(1, 2, first);
+        requests.on_skipped_entries();
+        requests.add_proposal(2, 2, second);
+        requests.fail_proposals();
+        assert!(matches!(before.try_recv(), Ok(Err(Error::LeaderFailed))));
+        assert!(matches!(after.try_recv(), Ok(Err(Error::NotLeader))));
     }
 }
