@@ -69,7 +69,7 @@ impl Addresses {
         self.0.lock().keys().copied().collect()
     }
 
-    /// Returns the member's current peer URLs, the preferred one first, and then its former ones. Empty for an unknown ID.
+    /// Returns the member's current peer URLs, the preferred one first, then its former ones. Empty for an unknown ID.
     pub fn urls(&self, member: u64) -> Vec<String> {
         let known = self.0.lock();
         let Some(known) = known.get(&member) else { return Vec::new() };
