@@ -207,6 +207,8 @@ impl Cluster {
             if self.has_exited(at)? && self.members[at].started.elapsed() > RESTART_INTERVAL {
                 let member = &mut self.members[at];
                 match member.joined {
+                    // A member must not run without its WAL. etcd does, until it reaches the leader.
+                    None if !member.wal_dir().exists() => {}
                     None => member.exits += 1,
                     Some(_) => member.joiner_exits += 1,
                 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::clients::Probe;
+use super::cluster::LEADER;
 use super::report::{Availability, Report, Resource, Stage, StageReport};
 use super::trial::{Condition, Deployment, Event, Trial, Workload};
 
@@ -86,7 +87,11 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
         );
         // Clients learn the term from responses, so an outage hides elections.
         if etcd.stages.values().all(StageReport::is_served)
-            && own.elections > allowed_elections(trial, control.elections + u64::from(is_only_ours))
+            && own.elections
+                > allowed_elections(
+                    trial,
+                    control.elections.max(unseen_elections(trial, stage)) + u64::from(is_only_ours),
+                )
         {
             let figures = format!("{stage}: {} elections; etcd {}", own.elections, control.elections);
             found.insert(Symptom::Elections(stage), figures);
@@ -171,6 +176,17 @@ fn control<'a>(etcd: &'a StageReport, probe: &Probe) -> Option<&'a Availability>
     let controls = writes.iter().chain([probe]).filter_map(|probe| etcd.probes.get(probe));
     let control = controls.max_by(|a, b| a.outage_seconds.total_cmp(&b.outage_seconds));
     control.filter(|control| control.is_served && control.failed < 0.5)
+}
+
+/// Idle clients may get their first response only after the election that the first event must cause.
+fn unseen_elections(trial: &Trial, stage: Stage) -> u64 {
+    let first = trial.events().next().filter(|&event| trial.has(Workload::Idle) && stage == Stage::During(event));
+    first
+        .is_some_and(|event| {
+            event.target(trial.voters()) == Some(LEADER)
+                || matches!(event, Event::TransferLeadership | Event::RestartAll)
+        })
+        .into()
 }
 
 fn allowed_elections(trial: &Trial, expected: u64) -> u64 {

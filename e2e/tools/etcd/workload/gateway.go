@@ -27,6 +27,7 @@ var gatewayPaths = map[string]string{
 }
 
 // A gateway sends unary calls as JSON. Like Patroni, it stays with one member until a network error or code 14.
+// It also leaves a learner, because chance decides whether it meets one.
 type gateway struct {
 	grpc.ClientConnInterface
 	http      http.Client
@@ -67,7 +68,7 @@ func (g *gateway) Invoke(ctx context.Context, method string, request, response a
 		post.Header.Set("Authorization", *token)
 	}
 	code, err := g.send(post, response.(proto.Message))
-	if code == codes.Unavailable {
+	if code == codes.Unavailable || code == codes.FailedPrecondition {
 		g.current.CompareAndSwap(current, current+1)
 	} else if code == codes.Unauthenticated && needsToken {
 		// If the login fails, the next request repeats it.
