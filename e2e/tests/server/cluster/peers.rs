@@ -157,6 +157,21 @@ async fn restart_behind_proxy_does_not_move_traffic_to_url_of_another_member() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn member_is_reached_at_slow_url_if_first_one_leads_to_another_member() {
+    let mut cluster = deploy("proxy").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(2)], None).await.unwrap();
+    let id = client.status().await.unwrap().header().unwrap().member_id();
+    let wrong = format!("http://{}:{PEER_PORT}", cluster.machines.peer_address(1));
+    client.member_update(id, [wrong, cluster.peer_url(2)]).await.unwrap();
+    cluster.kill(2).await.unwrap();
+    // The first response takes more than an election timeout.
+    cluster.machines.proxy(2).unwrap().delay(Duration::from_millis(300));
+    cluster.start(2).unwrap();
+    cluster.wait_until_healthy(2).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn connections_open_although_first_responses_take_seconds() {
     let mut cluster = deploy("proxy").await;
     cluster.kill(1).await.unwrap();

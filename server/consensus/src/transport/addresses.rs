@@ -83,8 +83,8 @@ impl Addresses {
         self.0.lock().get(&member).map(|known| known.current.clone()).unwrap_or_default()
     }
 
-    pub fn prefer(&self, member: u64, url: &str) {
-        self.0.lock().entry(member).and_modify(|known| known.preferred = Some(url.to_owned()));
+    pub fn prefer(&self, member: u64, url: String) {
+        self.0.lock().entry(member).and_modify(|known| known.preferred = Some(url));
     }
 
     /// Records the result of a connection attempt. Failures are logged with a rate limit.

@@ -1,4 +1,4 @@
-//! Finds a peer among its URLs, or after a restart at another IP address, even while its DNS record is stale.
+//! Finds a peer that has restarted at another IP address, even while its DNS record is stale.
 //!
 //! A probe names the process that sent it. If no process of that member responds at its peer URLs, their host names
 //! resolve to the probe's source address instead. TLS still verifies the names.
@@ -133,21 +133,6 @@ impl Transport {
         // A host that has vanished resets no connections, and their pings take seconds to time out.
         if processes.record(origin, at_url) {
             route.connections.abort();
-        }
-    }
-
-    /// Prefers the peer URL at which a member responds first. A successful dial proves too little: it may have reached
-    /// another member, or a proxy without a backend.
-    pub(super) async fn choose_url(&self, target: u64) {
-        let urls = self.addresses.current_urls(target);
-        let checks = urls.iter().map(|url| {
-            let nonce = self.fetch_nonce(target, std::slice::from_ref(url), Resolution::LastKnown, self.timing.connect);
-            Box::pin(async move { nonce.await.map(|_| url).ok_or(()) })
-        });
-        if urls.len() > 1
-            && let Ok((url, _)) = futures::future::select_ok(checks).await
-        {
-            self.addresses.prefer(target, url);
         }
     }
 

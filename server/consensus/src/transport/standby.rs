@@ -8,9 +8,9 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::OptionFuture;
+use futures::future::select_ok;
 use quorate_member::wakeups;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -51,11 +51,16 @@ impl Transport {
 
     fn spawn_standby(self, target: u64, route: Arc<Route>) -> AbortOnDropHandle<()> {
         AbortOnDropHandle::new(tokio::spawn(async move {
-            futures::join!(self.probe_periodically(target, &route), self.follow_restarts(target, &route));
+            let failures = Notify::new();
+            futures::join!(
+                self.probe_periodically(target, &route, &failures),
+                self.choose_urls(target, &failures),
+                self.follow_restarts(target, &route)
+            );
         }))
     }
 
-    async fn probe_periodically(&self, target: u64, route: &Route) {
+    async fn probe_periodically(&self, target: u64, route: &Route, failures: &Notify) {
         let (mut was_reachable, mut were_open) = (false, false);
         loop {
             // gRPC connections suffice, because framed ones are optional.
@@ -64,7 +69,9 @@ impl Transport {
                 futures::join!(probe(Traffic::Heartbeat), probe(Traffic::Log), probe(Traffic::Forward));
             self.record_probe(target, &heartbeat, was_reachable);
             let are_open = heartbeat.is_ok() && log.is_ok() && forward.is_ok();
-            if are_open && !were_open {
+            if !are_open {
+                failures.notify_one();
+            } else if !were_open {
                 let remote_peer_id = format!("{target:x}");
                 tracing::info!(remote_peer_id, "established standby connections with remote peer");
             }
@@ -77,8 +84,7 @@ impl Transport {
                 (Traffic::Snapshot, &log),
             ];
             let closed = results.into_iter().filter(|(_, result)| matches!(result, Err(ProbeError::Closed(_))));
-            let reserve = self.use_reserve(target, route, closed.map(|(traffic, _)| traffic).collect());
-            futures::join!(reserve, OptionFuture::from((!are_open).then(|| self.choose_url(target))));
+            self.use_reserve(target, route, closed.map(|(traffic, _)| traffic).collect()).await;
             if is_new {
                 // Only the next probe measures the round trip.
                 sleep(self.timing.heartbeat).await;
@@ -88,6 +94,28 @@ impl Transport {
                 // Limits the rate of probes if connections keep closing.
                 sleep(self.timing.heartbeat).await;
             }
+        }
+    }
+
+    /// After each failed probe, prefers the URL at which the peer responds first. A successful dial proves too little: it
+    /// may have reached another member, or a proxy without a backend.
+    async fn choose_urls(&self, target: u64, failures: &Notify) {
+        loop {
+            failures.notified().await;
+            let urls = self.addresses.current_urls(target);
+            if urls.len() > 1
+                && let Ok((url, _)) = select_ok(urls.into_iter().map(|url| Box::pin(self.check_url(target, url)))).await
+            {
+                self.addresses.prefer(target, url);
+            }
+        }
+    }
+
+    async fn check_url(&self, target: u64, url: String) -> Result<String, ()> {
+        let channel = self.channel_to_any(&url).map_err(drop)?;
+        match probe_within(self, target, channel, self.timing.inactivity).await {
+            Some(Ok(())) => Ok(url),
+            _ => Err(()),
         }
     }
 
