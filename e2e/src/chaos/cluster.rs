@@ -118,7 +118,7 @@ impl Cluster {
     pub async fn bootstrap(&mut self) -> Result<(), Error> {
         let voters = self.trial.voters();
         let etcd_voter = self.trial.etcd_voter();
-        let is_mixed = etcd_voter.is_some() || self.trial.has(Unfinalized);
+        let is_mixed = self.trial.is_mixed();
         for at in 0..voters {
             if is_mixed {
                 self.members[at].binary = Flavour::Upstream.etcd()?;
@@ -207,8 +207,8 @@ impl Cluster {
             if self.has_exited(at)? && self.members[at].started.elapsed() > RESTART_INTERVAL {
                 let member = &mut self.members[at];
                 match member.joined {
-                    // A member must not run without its WAL. etcd does, until it reaches the leader.
-                    None if !member.wal_dir().exists() => {}
+                    // It can't be replaced automatically. etcd exits too, once it reaches the leader.
+                    None if self.trial.is_mixed() && !member.wal_dir().exists() => {}
                     None => member.exits += 1,
                     Some(_) => member.joiner_exits += 1,
                 }

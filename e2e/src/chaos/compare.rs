@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::clients::Probe;
-use super::cluster::LEADER;
 use super::report::{Availability, Report, Resource, Stage, StageReport};
 use super::trial::{Condition, Deployment, Event, Trial, Workload};
 
@@ -180,13 +179,13 @@ fn control<'a>(etcd: &'a StageReport, probe: &Probe) -> Option<&'a Availability>
 
 /// Idle clients may get their first response only after the election that the first event must cause.
 fn unseen_elections(trial: &Trial, stage: Stage) -> u64 {
+    use Event::*;
     let first = trial.events().next().filter(|&event| trial.has(Workload::Idle) && stage == Stage::During(event));
-    first
-        .is_some_and(|event| {
-            event.target(trial.voters()) == Some(LEADER)
-                || matches!(event, Event::TransferLeadership | Event::RestartAll)
-        })
-        .into()
+    matches!(
+        first,
+        Some(KillLeader | StopLeader | PauseLeader | IsolateLeader | ReplaceLeader | TransferLeadership | RestartAll)
+    )
+    .into()
 }
 
 fn allowed_elections(trial: &Trial, expected: u64) -> u64 {

@@ -174,6 +174,10 @@ impl Trial {
         self.voters() + usize::from(self.has(Deployment::Learner)) + usize::from(self.has(Event::AddMember))
     }
 
+    pub(super) fn is_mixed(&self) -> bool {
+        self.etcd_voter().is_some() || self.has(Deployment::Unfinalized)
+    }
+
     /// Returns the voter of a mixed cluster that runs etcd on both sides.
     pub(super) fn etcd_voter(&self) -> Option<usize> {
         let voters = [(Deployment::EtcdLeader, 0), (Deployment::Mixed, self.voters() - 1)];

@@ -68,7 +68,7 @@ func (g *gateway) Invoke(ctx context.Context, method string, request, response a
 		post.Header.Set("Authorization", *token)
 	}
 	code, err := g.send(post, response.(proto.Message))
-	if code == codes.Unavailable || code == codes.FailedPrecondition {
+	if code == codes.Unavailable || err != nil && strings.Contains(err.Error(), "not supported for learner") {
 		g.current.CompareAndSwap(current, current+1)
 	} else if code == codes.Unauthenticated && needsToken {
 		// If the login fails, the next request repeats it.
