@@ -49,8 +49,11 @@ async fn peers_dial_source_address_only_if_member_opts_in() {
     assert_ne!(stale, url);
     let initial_cluster = cluster.initial_cluster().replace(&url, &stale);
     cluster.member(2).flag(format!("--initial-advertise-peer-urls={stale}"));
-    (0..3).for_each(|at| cluster.member(at).start(&initial_cluster).unwrap());
+    (0..2).for_each(|at| cluster.member(at).start(&initial_cluster).unwrap());
     cluster.member(0).ready().await.unwrap();
+    // It starts last, because it would serve if it won the first election.
+    cluster.member(2).start(&initial_cluster).unwrap();
+    cluster.member(2).running().unwrap().wait_for_log("established standby connections").await.unwrap();
     let served = async { cluster.member(2).client().await.ok()?.put("key", "", None).await.ok() };
     assert!(served.await.is_none());
     cluster.member(2).kill().unwrap();
