@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::chaos;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::machines::PEER_PORT;
 use quorate_e2e::member::Member;
@@ -130,12 +131,10 @@ async fn follower_reads_although_its_requests_take_several_election_timeouts() {
 #[ignore = "needs root, tools"]
 async fn member_is_reached_at_second_url_if_proxy_at_first_one_closes_connections() {
     let mut cluster = deploy("proxy").await;
-    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
-    let id = client.status().await.unwrap().header().unwrap().member_id();
     // Peer URLs are sorted.
     cluster.machines.forward_port(1, 9000).await.unwrap();
     let direct = format!("http://{}:9000", cluster.machines.peer_address(1));
-    client.member_update(id, [cluster.peer_url(1), direct]).await.unwrap();
+    set_peer_urls(&cluster, 1, [cluster.peer_url(1), direct]).await;
     cluster.machines.proxy(1).unwrap().cut();
     cluster
         .retry("a put", async |cluster| cluster.ctl(&[1])?.run(&["put", "key", "value"]).await?.success())
@@ -147,10 +146,8 @@ async fn member_is_reached_at_second_url_if_proxy_at_first_one_closes_connection
 #[ignore = "needs root, tools"]
 async fn restart_behind_proxy_does_not_move_traffic_to_url_of_another_member() {
     let mut cluster = deploy("proxy").await;
-    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
-    let id = client.status().await.unwrap().header().unwrap().member_id();
     let wrong = format!("http://{}:{PEER_PORT}", cluster.machines.peer_address(2));
-    client.member_update(id, [cluster.peer_url(1), wrong]).await.unwrap();
+    set_peer_urls(&cluster, 1, [cluster.peer_url(1), wrong]).await;
     cluster.kill(1).await.unwrap();
     cluster.machines.member_mut(0).unwrap().process.wait_for_log("peer became inactive").await.unwrap();
     cluster.start(1).unwrap();
@@ -162,10 +159,8 @@ async fn restart_behind_proxy_does_not_move_traffic_to_url_of_another_member() {
 #[ignore = "needs root, tools"]
 async fn member_is_reached_at_slow_url_if_first_one_leads_to_another_member() {
     let mut cluster = deploy("proxy").await;
-    let mut client = etcd_client::Client::connect([cluster.client_url(2)], None).await.unwrap();
-    let id = client.status().await.unwrap().header().unwrap().member_id();
     let wrong = format!("http://{}:{PEER_PORT}", cluster.machines.peer_address(1));
-    client.member_update(id, [wrong, cluster.peer_url(2)]).await.unwrap();
+    set_peer_urls(&cluster, 2, [wrong, cluster.peer_url(2)]).await;
     cluster.kill(2).await.unwrap();
     // The first response takes more than an election timeout.
     cluster.machines.proxy(2).unwrap().delay(Duration::from_millis(300));
@@ -185,6 +180,12 @@ async fn connections_open_although_first_responses_take_seconds() {
     }
     cluster.start(1).unwrap();
     cluster.wait_until_healthy(1).await.unwrap();
+}
+
+async fn set_peer_urls(cluster: &chaos::Cluster, at: usize, urls: [String; 2]) {
+    let mut client = etcd_client::Client::connect([cluster.client_url(at)], None).await.unwrap();
+    let id = client.status().await.unwrap().header().unwrap().member_id();
+    client.member_update(id, urls).await.unwrap();
 }
 
 /// Opens a framed connection to the second member, in the name of the first.
