@@ -5,7 +5,7 @@
 //! term. If both leaders commit writes, the history has forked, and a member that switched leaders would mix the two.
 //!
 //! So the leader sends the checksum of an entry that the follower may already have, and the follower compares it before
-//! Raft sees the append. Only request entries are compared: they have random IDs, while blank and membership entries
+//! Raft sees the append. The leader chooses a request entry: those have random IDs, while blank and membership entries
 //! can be equal in both histories.
 
 use openraft::EntryPayload;
@@ -17,26 +17,40 @@ use quorate_wal::{HardState, Wal};
 use crate::storage::log_store::LogStore;
 use crate::types::{self, Entry, Proposal};
 
-/// Returns the checksum of the entry at `position`, or `None` if it is missing or not a request.
-pub async fn checksum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
+/// Number of entries that are searched for a request. Each election without a write adds a blank one.
+const MAX_SEARCHED_ENTRIES: usize = 64;
+
+/// Returns the checksum of the last request at or before the index `last`.
+pub async fn checksum_through(wal: &Wal, last: u64) -> Option<peer::EntrySum> {
+    for index in (1..=last).rev().take(MAX_SEARCHED_ENTRIES) {
+        let entry = read_entry(wal, Position::new(wal.term_of(index)?, index)).await?;
+        if let Some(sum) = request_checksum(&entry) {
+            return Some(sum);
+        }
+    }
+    None
+}
+
+async fn read_entry(wal: &Wal, position: Position) -> Option<Entry> {
     let Position { term, index } = position;
     if wal.term_of(index) != Some(term) || index < wal.first_index() {
         return None;
     }
     // The WAL reports corruption itself. Any other error means that the entry was just purged.
     let entry = LogStore::new(wal.clone()).read_async(index, index + 1, usize::MAX).await.ok()?.pop()?;
-    match entry {
-        Entry { log_id, payload: EntryPayload::Normal(Proposal(data)) } if types::position(&log_id) == position => {
-            Some(checksum(term, index, &data))
-        }
-        _ => None,
-    }
+    (types::position(&entry.log_id) == position).then_some(entry)
+}
+
+fn request_checksum(entry: &Entry) -> Option<peer::EntrySum> {
+    let EntryPayload::Normal(Proposal(data)) = &entry.payload else { return None };
+    let Position { term, index } = types::position(&entry.log_id);
+    Some(checksum(term, index, data))
 }
 
 /// Returns the checksum of the last entry, if that is in memory: a heartbeat must not wait for the disk.
 pub async fn last_checksum(wal: &Wal) -> Option<peer::EntrySum> {
     let last = wal.last();
-    if wal.is_cached(last.index) { checksum_at(wal, last).await } else { None }
+    if wal.is_cached(last.index) { request_checksum(&read_entry(wal, last).await?) } else { None }
 }
 
 /// Detects two leaders in one term: returns the append's term if this member has followed a different leader in it.
@@ -51,7 +65,7 @@ pub fn second_leader(state: HardState, own_id: u64, request: &peer::AppendReques
 pub async fn find(wal: &Wal, request: &peer::AppendRequest) -> Option<Position> {
     let theirs = last_shared(request, wal.last().index, |index| wal.term_of(index))?;
     let position = Position::new(theirs.term, theirs.index);
-    (checksum_at(wal, position).await? != theirs).then_some(position)
+    (request_checksum(&read_entry(wal, position).await?) != Some(theirs)).then_some(position)
 }
 
 /// Returns the sender's checksum of an entry that the receiver may have too, so that their logs can be compared.
@@ -98,14 +112,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn fork_is_detected_only_for_different_requests_at_same_position() {
+    async fn fork_is_detected_at_last_request_of_leader() {
         let dir = tempfile::tempdir().unwrap();
-        let own = create_wal(&dir.path().join("own"), &["a", "b", ""]).await;
-        let other = create_wal(&dir.path().join("other"), &["a", "x", "y", "z"]).await;
-        for (index, differs) in [(1, false), (2, true), (3, false), (4, false)] {
-            let position = Position::new(2, index);
-            let request = peer::AppendRequest { sum: checksum_at(&other, position).await, ..Default::default() };
-            assert_eq!(find(&own, &request).await, differs.then_some(position), "{index}");
+        let own = create_wal(&dir.path().join("own"), &["a", "", "b", "", ""]).await;
+        let other = create_wal(&dir.path().join("other"), &["a", "", "x", "", "y", "z"]).await;
+        for (index, fork) in [(1, None), (2, None), (3, Some(3)), (4, Some(3)), (5, Some(5)), (6, None)] {
+            let request = peer::AppendRequest { sum: checksum_through(&other, index).await, ..Default::default() };
+            assert_eq!(find(&own, &request).await, fork.map(|index| Position::new(2, index)), "{index}");
         }
         let of_later_term = peer::AppendRequest { sum: Some(checksum(3, 2, b"x")), ..Default::default() };
         assert_eq!(find(&own, &of_later_term).await, None, "Raft decides between different terms");

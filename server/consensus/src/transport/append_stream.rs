@@ -112,11 +112,11 @@ impl Sender {
             self.sent.send(InFlight { term, prev, last }).await.ok()?;
             self.awaited += 1;
         }
-        // Attach the previous entry's checksum for split brain detection, unless this stream sent that entry.
+        // Attach a checksum for split brain detection, unless this stream sent the previous entry.
         if prev != self.last
             && let Some((wal, prev)) = self.transport.integrity().wal().zip(prev)
         {
-            request.sum = fork::checksum_at(wal, types::position(&prev)).await;
+            request.sum = fork::checksum_through(wal, types::position(&prev).index).await;
         }
         (self.last, self.last_bytes) = (last, request.encoded_len());
         Some(request)
