@@ -118,6 +118,26 @@ async fn large_append_is_sent_once_over_slow_link() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn new_leader_does_not_resend_entries_that_follower_has() {
+    const BYTES: usize = 10_000;
+    let mut cluster = deploy("proxy").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(2)], None).await.unwrap();
+    for _ in 0..200 {
+        client.put("old", vec![0; BYTES], None).await.unwrap();
+    }
+    cluster.stop(2).await.unwrap();
+    cluster.members[2].is_excluded = true;
+    cluster.etcdctl("put missed value").await.unwrap();
+    cluster.transfer_leadership(1).await.unwrap();
+    let before = cluster.machines.proxy(2).unwrap().forwarded_bytes();
+    cluster.start(2).unwrap();
+    cluster.wait_until_healthy(2).await.unwrap();
+    let sent = (cluster.machines.proxy(2).unwrap().forwarded_bytes() - before) as usize;
+    assert!(sent < 10 * BYTES, "{sent}");
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn follower_reads_although_its_requests_take_several_election_timeouts() {
     let cluster = deploy("proxy").await;
     let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();

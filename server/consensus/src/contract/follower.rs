@@ -101,7 +101,7 @@ async fn conflict_ends_append_stream_and_drops_its_input() {
     let responses = PeerHandler(&member)
         .append_stream(ReceiverStream::new(input))
         .map(|response| response.unwrap().result.unwrap());
-    let expected = [Response::Accepted(Default::default()), Response::Conflict(Default::default())];
+    let expected = [Response::Accepted(Default::default()), Response::Conflict(peer::LogId { term: TERM, index: 3 })];
     assert_eq!(responses.collect::<Vec<_>>().await, expected);
     timeout(TEST_TIMEOUT, appends.closed()).await.unwrap();
     member.shutdown().await;

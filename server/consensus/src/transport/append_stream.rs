@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
+use openraft::EntryPayload;
 use openraft::errors::{NetworkError, RPCError};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use prost::Message;
@@ -16,10 +17,10 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::network::rpc_error;
-use super::{C, Transport, framed, wire};
+use super::{C, Transport, framed, probe, wire};
 use crate::integrity::fork;
 use crate::storage::log_store::APPEND_LIMIT_BYTES;
-use crate::types::{self, LogId};
+use crate::types::{self, Entry, LogId, Proposal};
 
 /// Maximum number of unacknowledged appends to a follower on a LAN. Entries that wait for a free slot are batched into
 /// one append, so a higher limit would only produce smaller batches.
@@ -32,6 +33,8 @@ const LARGE_APPEND_BYTES: usize = APPEND_LIMIT_BYTES / 2;
 const LAN_ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Upper bound of the pipelining window at any latency.
 const APPENDS_IN_FLIGHT_MAX: usize = 512;
+/// Resending less data than this is faster than asking the follower whether it needs it.
+const MAX_RESENT_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
@@ -105,7 +108,21 @@ impl Sender {
         self.responded.wait_for(|responded| self.awaited - responded < window).await.ok().map(drop)
     }
 
-    async fn encode(&mut self, append: AppendEntriesRequest<C>) -> Option<AppendRequest> {
+    /// Returns the follower's commit index, if its log matches this member's there.
+    async fn shared_index(&self) -> Option<u64> {
+        let committed = probe::committed(&self.transport, self.target).await?;
+        (self.transport.integrity().wal()?.term_of(committed.index)? == committed.term).then_some(committed.index)
+    }
+
+    async fn encode(&mut self, mut append: AppendEntriesRequest<C>) -> Option<AppendRequest> {
+        // If a new leader can't reach a follower at first, openraft later bisects the log, with one stream and up to
+        // 1 MiB for each step. The follower still checks the previous entry.
+        if (self.protocol, self.awaited) == (Protocol::Grpc, 0)
+            && append.entries.iter().map(request_bytes).sum::<usize>() > MAX_RESENT_BYTES
+            && let Some(shared) = self.shared_index().await
+        {
+            skip_through(&mut append, shared);
+        }
         let (term, prev, last) = (types::term(append.vote.leader_id.term), append.prev_log_id, append.last_log_id());
         let mut request = wire::append_request(append);
         if self.protocol == Protocol::Grpc || framed::appends::has_response(&request, self.awaited == 0) {
@@ -120,6 +137,17 @@ impl Sender {
         }
         (self.last, self.last_bytes) = (last, request.encoded_len());
         Some(request)
+    }
+}
+
+fn request_bytes(entry: &Entry) -> usize {
+    if let EntryPayload::Normal(Proposal(data)) = &entry.payload { data.len() } else { 0 }
+}
+
+fn skip_through(append: &mut AppendEntriesRequest<C>, index: u64) {
+    let count = append.entries.partition_point(|entry| types::position(&entry.log_id).index <= index);
+    if let Some(skipped) = append.entries.drain(..count).next_back() {
+        append.prev_log_id = Some(skipped.log_id);
     }
 }
 

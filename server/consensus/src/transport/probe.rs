@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_format::position::Position;
 use quorate_member::identity::Identity;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::presence_client::PresenceClient;
@@ -23,6 +24,10 @@ const POLICY_HEADER: &str = "x-quorate-policy";
 /// Lists the peers that the responding member is in contact with.
 const ACTIVE_PEER_HEADER: &str = "x-quorate-active-peer";
 
+/// The last entry that the responding member has fsynced, and knows to be committed.
+const COMMIT_TERM_HEADER: &str = "x-quorate-commit-term";
+const COMMIT_INDEX_HEADER: &str = "x-quorate-commit-index";
+
 /// Returns this member's response to a probe.
 pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     let mut response = Response::new(ProbeResponse {});
@@ -30,23 +35,41 @@ pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     for peer in transport.activity_log().active_peers() {
         response.metadata_mut().append(ACTIVE_PEER_HEADER, peer.into());
     }
+    if let Some(wal) = transport.integrity().wal()
+        && let index = wal.commit_index().min(wal.durable_index())
+        && let Some(term) = wal.term_of(index)
+    {
+        response.metadata_mut().insert(COMMIT_TERM_HEADER, term.into());
+        response.metadata_mut().insert(COMMIT_INDEX_HEADER, index.into());
+    }
     response
+}
+
+/// Returns the last committed entry of the process that gets this member's appends. Earlier releases report none.
+pub async fn committed(transport: &Transport, target: u64) -> Option<Position> {
+    let response = request_probe(transport, target, Traffic::Log).await?.ok()?;
+    let number = |header| response.metadata().get(header)?.to_str().ok()?.parse().ok();
+    Some(Position::new(number(COMMIT_TERM_HEADER)?, number(COMMIT_INDEX_HEADER)?))
 }
 
 /// Returns the peers that another member is in contact with. Earlier releases report none.
 pub async fn active_peers(transport: &Transport, target: u64) -> Option<Vec<u64>> {
-    let response = request_probe(transport, target).await?.ok()?;
+    let response = request_probe(transport, target, Traffic::Heartbeat).await?.ok()?;
     response.metadata().get_all(ACTIVE_PEER_HEADER).iter().map(|id| id.to_str().ok()?.parse().ok()).collect()
 }
 
-async fn request_probe(transport: &Transport, target: u64) -> Option<Result<Response<ProbeResponse>, Status>> {
-    let mut client = PresenceClient::new(transport.channel(target, &[], Traffic::Heartbeat).ok()?);
+async fn request_probe(
+    transport: &Transport,
+    target: u64,
+    traffic: Traffic,
+) -> Option<Result<Response<ProbeResponse>, Status>> {
+    let mut client = PresenceClient::new(transport.channel(target, &[], traffic).ok()?);
     timeout(transport.timing().fetch, client.probe(transport.request(target, ProbeRequest {}))).await.ok()
 }
 
 /// Returns whether another member can apply policy entries. `None` if it is unreachable.
 pub async fn supports_policy(transport: &Transport, target: u64) -> Option<bool> {
-    match request_probe(transport, target).await? {
+    match request_probe(transport, target, Traffic::Heartbeat).await? {
         Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
         // A broken connection can be `Internal` too.
         Err(status) if std::error::Error::source(&status).is_some() => None,

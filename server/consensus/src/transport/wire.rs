@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use quorate_format::position::Position;
 use quorate_proto::peer;
@@ -107,7 +107,7 @@ pub fn append_response_to_wire(response: AppendResult<C>) -> peer::AppendRespons
     use peer::append_response::Result as Wire;
     let result = match response {
         Ok(_) => Wire::Accepted(peer::AppendAccepted { last: None, partial: false }),
-        Err(AppendError::Conflict { log_id: _, hint: _ }) => Wire::Conflict(peer::LogId::default()),
+        Err(AppendError::Conflict { log_id: _, hint }) => Wire::Conflict(hint.map(hint_to_wire).unwrap_or_default()),
         Err(AppendError::HigherVote(vote)) => Wire::HigherVote(vote_to_wire(&vote)),
     };
     peer::AppendResponse { result: Some(result), beat: None }
@@ -123,9 +123,23 @@ pub fn append_response(
     Ok(match response.result.ok_or(Error::Missing("result"))? {
         Wire::Accepted(peer::AppendAccepted { partial: false, .. }) => Ok(last),
         Wire::Accepted(peer::AppendAccepted { partial: true, last }) => Ok(log_id_from_wire(last)?),
-        Wire::Conflict(_) => Err(AppendError::Conflict { log_id: prev.ok_or(Error::ConflictAtStart)?, hint: None }),
+        Wire::Conflict(hint) => {
+            Err(AppendError::Conflict { log_id: prev.ok_or(Error::ConflictAtStart)?, hint: hint_from_wire(hint)? })
+        }
         Wire::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(vote))?)),
     })
+}
+
+/// Without a hint, openraft bisects the log, and each probe carries up to 1 MiB of entries.
+fn hint_to_wire(hint: ConflictHint<C>) -> peer::LogId {
+    let last = hint.log_ids.last().map(log_id_to_wire).unwrap_or_default();
+    peer::LogId { term: last.term, index: last.index + 1 }
+}
+
+fn hint_from_wire(hint: peer::LogId) -> Result<Option<ConflictHint<C>>, Error> {
+    let Some(index) = hint.index.checked_sub(1) else { return Ok(None) };
+    let last = log_id_from_wire((index > 0).then_some(peer::LogId { term: hint.term, index }))?;
+    Ok(Some(ConflictHint::new(Vec::from_iter(last))))
 }
 
 pub fn member_change(change: Change) -> peer::MemberChange {
@@ -203,4 +217,19 @@ pub fn transfer_request_from_wire(request: peer::TransferLeaderRequest) -> Resul
         request.to_node_id,
         log_id_from_wire(request.last_log_id)?,
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conflict_hint_distinguishes_empty_log_from_earlier_release() {
+        let last = log_id_from_wire(Some(peer::LogId { term: 2, index: 7 })).unwrap();
+        for log_ids in [vec![], Vec::from_iter(last)] {
+            let sent = hint_to_wire(ConflictHint::new(log_ids.clone()));
+            assert_eq!(hint_from_wire(sent).unwrap().unwrap().log_ids, log_ids);
+        }
+        assert!(hint_from_wire(peer::LogId::default()).unwrap().is_none());
+    }
 }
