@@ -67,6 +67,28 @@ async fn peers_dial_source_address_only_if_member_opts_in() {
 }
 
 #[tokio::test]
+async fn followers_serve_although_they_cannot_dial_leader() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
+    let link = cluster.link(0).await.unwrap();
+    cluster.launch_all().await.unwrap();
+    cluster.transfer_leadership(0).await.unwrap();
+    link.cut();
+    for member in &cluster.members()[1..] {
+        wait::until("a write, a read and a lease request", WAIT_TIMEOUT, async || {
+            let mut client = member.client().await?;
+            let requests = async {
+                let lease = client.lease_grant(60, None).await?.id();
+                client.get("key", None).await?;
+                client.lease_time_to_live(lease, None).await
+            };
+            Ok(requests.await.map_or_else(|error| Check::Pending(error.to_string()), Check::Ready))
+        })
+        .await
+        .unwrap();
+    }
+}
+
+#[tokio::test]
 async fn restart_behind_forwarded_port_does_not_wait_for_election_timeout() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     let _link = cluster.link(0).await.unwrap();

@@ -142,6 +142,10 @@ impl Listener {
         Ok(listeners)
     }
 
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
     /// Makes [`Listener::serve`] send gRPC clients to other members while `diverts` is true.
     pub fn divert_while(self, diverts: watch::Receiver<bool>) -> Self {
         Self { diverts, ..self }
@@ -278,7 +282,7 @@ impl OpenConnections {
     }
 }
 
-/// Serves one plaintext connection. Used by the simulator, which has no [`Listener`].
+/// Serves a connection that no [`Listener`] has accepted: a simulated one, or one that this member has dialed.
 pub async fn serve_connection<S, M>(stream: impl Io, options: Options, service: S, meter: Arc<M>)
 where
     M: Meter + 'static,

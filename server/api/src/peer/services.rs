@@ -9,18 +9,19 @@ use axum::{Json, Router};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use quorate_consensus::MAX_MESSAGE_BYTES;
+use quorate_consensus::{MAX_MESSAGE_BYTES, PeerHandler};
 use quorate_member::process_id::{self, ProcessId};
 use quorate_proto::insight::insight_server::InsightServer;
 use quorate_proto::peer::peer_server::PeerServer;
 use quorate_proto::peer::presence_server::PresenceServer;
+use quorate_telemetry::traffic::Totals;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower::Service as _;
 
 use super::{Connection, Service, downgrade, hash, members, upgrade};
-use crate::admin;
 use crate::client::{Member, insight};
+use crate::{admin, listener};
 
 /// Services of the peer port. Cheap to clone.
 #[derive(Clone)]
@@ -52,6 +53,14 @@ pub fn process_route(process_id: ProcessId) -> Router {
 }
 
 impl Services {
+    /// Serves the followers that can't dial this member, whenever it leads. Never returns.
+    pub async fn serve_reverse_connections(self, options: listener::Options) {
+        let Self { service, peer, .. } = self;
+        let call = move |request, _: &Totals| peer.clone().call(request);
+        let serve = |connection| listener::serve_connection(connection, options.clone(), call.clone(), Arc::default());
+        PeerHandler(&service.raft).keep_reverse_connections(serve).await;
+    }
+
     pub fn serve(
         &self,
         request: Request<Incoming>,

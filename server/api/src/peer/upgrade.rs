@@ -5,7 +5,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use quorate_consensus::PeerHandler;
-use quorate_consensus::transport::framed::{APPENDS_PATH, CALLS_PATH, PINGS_HEADER, PROTOCOL};
+use quorate_consensus::transport::framed::{APPENDS_PATH, CALLS_PATH, PINGS_HEADER, PROTOCOL, REVERSE_PATH};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -13,7 +13,7 @@ use tonic::metadata::MetadataMap;
 use super::{Service, append};
 
 pub fn is_requested(request: &Request<Incoming>) -> bool {
-    matches!(request.uri().path(), APPENDS_PATH | CALLS_PATH)
+    matches!(request.uri().path(), APPENDS_PATH | CALLS_PATH | REVERSE_PATH)
         && request.headers().get(UPGRADE).is_some_and(|protocol| protocol == PROTOCOL)
 }
 
@@ -21,17 +21,18 @@ pub fn is_requested(request: &Request<Incoming>) -> bool {
 pub fn accept(service: &Service, request: Request<Incoming>) -> Result<Response<Body>, Status> {
     let metadata = MetadataMap::from_headers(request.headers().clone());
     let (from, raft) = (service.admit(&metadata)?, service.raft.clone());
-    let has_appends = request.uri().path() == APPENDS_PATH;
-    if has_appends {
+    let uri = request.uri().clone();
+    if uri.path() == APPENDS_PATH {
         append::check_acknowledged(&raft, &metadata)?;
     }
     let has_pings = request.headers().contains_key(PINGS_HEADER);
     tokio::spawn(async move {
         let Ok(upgraded) = hyper::upgrade::on(request).await else { return };
         let connection = Box::new(TokioIo::new(upgraded));
-        let served = match has_appends {
-            true => PeerHandler(&raft).serve_framed_appends(from, connection, has_pings).await,
-            false => PeerHandler(&raft).serve_framed_calls(from, connection).await,
+        let served = match uri.path() {
+            APPENDS_PATH => PeerHandler(&raft).serve_framed_appends(from, connection, has_pings).await,
+            REVERSE_PATH => PeerHandler(&raft).accept_reverse_connection(from, connection).await,
+            _ => PeerHandler(&raft).serve_framed_calls(from, connection).await,
         };
         if let Err(error) = served {
             tracing::debug!(%error, "a framed connection ended with an error");

@@ -71,6 +71,16 @@ impl PeerHandler<'_> {
         Ok(())
     }
 
+    /// Keeps the connection, to forward requests to the leader `from` if this member can't dial it.
+    pub async fn accept_reverse_connection(self, from: u64, connection: Connection) -> io::Result<()> {
+        self.0.local().transport.accept_reverse_connection(from, connection).await
+    }
+
+    /// Opens a reverse connection to each follower whenever this member leads. Never returns.
+    pub async fn keep_reverse_connections<F: Future<Output = ()>>(self, serve: impl Fn(Connection) -> F) {
+        self.0.local().transport.keep_reverse_connections(serve).await;
+    }
+
     /// Returns a function that counts undecodable frames. As in etcd, a closed connection doesn't count.
     fn failure_counter(self, from: u64) -> impl Fn(&io::Error) + use<> {
         let observer = self.0.local().observer.clone();

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::TryFutureExt;
@@ -46,6 +47,8 @@ pub struct Route {
     pub local_ip: Mutex<Option<IpAddr>>,
     /// The traffic that uses the reserve connection.
     pub on_reserve: Mutex<Vec<Traffic>>,
+    /// Whether the last probe of the connection for forwarded requests has failed.
+    pub has_forward_failed: AtomicBool,
 }
 
 impl Addresses {

@@ -35,7 +35,7 @@ use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc;
 use tokio::sync::watch;
-use tonic::transport::{Channel, Uri};
+use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::headers::{ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, PROCESS_HEADER, TO_HEADER};
 use crate::integrity::acknowledged::Acknowledged;
@@ -68,6 +68,7 @@ pub struct Transport {
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     upgrades: Arc<Mutex<framed::calls::Upgrades>>,
+    reverse: Arc<Mutex<HashMap<u64, framed::reverse::Reverse>>>,
     pub(crate) demands: Arc<framed::commits::Demands>,
     /// Peers that respond to heartbeats. The others are offline or were never contacted.
     active: watch::Sender<HashMap<u64, ActivePeer>>,
@@ -141,6 +142,7 @@ impl Transport {
             timing,
             channels: Arc::default(),
             upgrades: Arc::default(),
+            reverse: Arc::default(),
             demands: Arc::default(),
             active: watch::Sender::default(),
             activity_log: Arc::new(ActivityLog::new(identity.member_id, timing.inactivity, observer.clone())),
@@ -248,17 +250,20 @@ impl Transport {
             let (peer_connector, meter) = (peer_connector.clone(), meter.clone());
             async move { peer_connector.connect().await.map(|stream| TokioIo::new(Metered::new(stream, meter))) }
         });
+        Ok(self.endpoint(&address, traffic).connect_with_connector_lazy(connector))
+    }
+
+    fn endpoint(&self, address: &Address, traffic: Traffic) -> Endpoint {
         // Peer connections use more frequent keepalives and larger flow-control windows than client connections. If a
         // peer loses power and reboots quickly, the appends in flight are lost silently. Replication then stalls until
         // a keepalive ping triggers a TCP reset.
         let ping_interval = if traffic == Traffic::Log { self.timing.ping } else { self.timing.keepalive };
-        Ok(grpc::endpoint(&address)
+        grpc::endpoint(address)
             .http2_keep_alive_interval(ping_interval)
             .keep_alive_timeout(if traffic == Traffic::Reserve { self.timing.reserve } else { self.timing.inactivity })
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20)
-            .connect_with_connector_lazy(connector))
     }
 
     pub fn request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
@@ -352,11 +357,12 @@ impl Transport {
                 {
                     let status = status.borrow_and_update();
                     let peer_urls = peer_urls(&status);
+                    transport.addresses.update(&peer_urls);
                     transport.active.send_modify(|active| active.retain(|id, _| peer_urls.contains_key(id)));
                     transport.activity_log.retain(|id| peer_urls.contains_key(id));
                     transport.channels.lock().retain(|(id, _), _| peer_urls.contains_key(id));
                     transport.upgrades.lock().retain(|(id, _), _| peer_urls.contains_key(id));
-                    transport.addresses.update(&peer_urls);
+                    transport.reverse.lock().retain(|id, _| peer_urls.contains_key(id));
                     if let Some(heartbeats) = transport.integrity.heartbeats() {
                         heartbeats.on_status(&status);
                     }

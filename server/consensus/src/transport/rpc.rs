@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_machine::mark;
 use quorate_proto::peer;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::request_frame::Request;
@@ -54,7 +55,7 @@ impl Transport {
                 _ => Err(call_failed()),
             };
         }
-        let mut client = self.grpc_client(leader, &[], Traffic::Forward)?;
+        let mut client = self.leader_client(leader)?;
         let response = Box::pin(client.read_index(self.request(leader, peer::ReadIndexRequest {}))).await?;
         self.upgrade(leader, Traffic::Forward);
         Ok(response.into_inner().index)
@@ -72,7 +73,7 @@ impl Transport {
                 _ => Err(call_failed()),
             };
         }
-        let Ok(mut client) = self.client(leader, Traffic::Forward) else {
+        let Ok(mut client) = self.leader_client(leader) else {
             // The leader was removed, or its address isn't known yet, as is normal while a new member receives its
             // first snapshot.
             let outcomes = vec![peer::ProposeOutcome::NotLeader.into(); proposals.requests.len()];
@@ -84,7 +85,7 @@ impl Transport {
     }
 
     pub(crate) async fn forward_lease(&self, leader: u64, op: LeaseOp) -> Result<i64, Status> {
-        let mut client = self.grpc_client(leader, &[], Traffic::Forward)?;
+        let mut client = self.leader_client(leader)?;
         let ttls = match op {
             LeaseOp::Renew(id) => {
                 let request = self.request(leader, peer::LeaseKeepAliveRequest { ids: vec![id] });
@@ -99,7 +100,7 @@ impl Transport {
     }
 
     pub(crate) async fn change_members(&self, leader: u64, change: Change) -> Result<(), Error> {
-        let mut client = self.client(leader, Traffic::Forward).map_err(|_| Error::NotLeader)?;
+        let mut client = self.leader_client(leader).map_err(|_| Error::NotLeader)?;
         client.change_member(self.change_request(leader, change)).await.map(drop).map_err(Error::from_forwarded_change)
     }
 
@@ -111,6 +112,14 @@ impl Transport {
         let mut client = self.grpc_client(target, &[], Traffic::Forward)?;
         let response = tokio::time::timeout(HASH_TIMEOUT, client.hash_kv(self.request(target, request))).await;
         response.map_err(|_| Status::deadline_exceeded("the hash request timed out"))?.map(tonic::Response::into_inner)
+    }
+
+    fn leader_client(&self, leader: u64) -> Result<PeerClient<Channel>, Status> {
+        let Some(channel) = self.reverse_channel(leader) else {
+            return self.grpc_client(leader, &[], Traffic::Forward);
+        };
+        mark!("raft: request is forwarded over reverse connection");
+        Ok(PeerClient::new(channel))
     }
 
     fn grpc_client(&self, target: u64, peer_urls: &[String], traffic: Traffic) -> Result<PeerClient<Channel>, Status> {

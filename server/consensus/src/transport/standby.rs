@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::select_ok;
@@ -68,6 +69,7 @@ impl Transport {
             let (heartbeat, log, forward) =
                 futures::join!(probe(Traffic::Heartbeat), probe(Traffic::Log), probe(Traffic::Forward));
             self.record_probe(target, &heartbeat, was_reachable);
+            route.has_forward_failed.store(forward.is_err(), Ordering::Relaxed);
             let are_open = heartbeat.is_ok() && log.is_ok() && forward.is_ok();
             if !are_open {
                 failures.notify_one();

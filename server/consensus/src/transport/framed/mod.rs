@@ -9,6 +9,7 @@ pub mod appends;
 pub mod calls;
 pub(crate) mod commits;
 pub(crate) mod keepalive;
+pub(crate) mod reverse;
 
 use std::io;
 use std::marker::PhantomData;
@@ -38,6 +39,8 @@ pub const PROTOCOL: &str = "quorate-framed/2";
 pub const PINGS_HEADER: &str = "x-quorate-ping";
 pub const APPENDS_PATH: &str = "/quorate/framed/appends";
 pub const CALLS_PATH: &str = "/quorate/framed/calls";
+/// This upgrade is followed by HTTP/2 instead of frames.
+pub const REVERSE_PATH: &str = "/quorate/framed/reverse";
 
 /// How often a frame that is still arriving counts as a ping.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! A failover while no connection can be opened, as when DNS is down or the certificates have expired.
+//! Members that can't open connections, as when DNS is down or the certificates have expired.
 
 use std::time::Duration;
 
@@ -29,5 +29,20 @@ pub fn fail_over_without_dialing(world: &mut World) -> Result<(), String> {
     followers.iter().try_for_each(|host| world.expect_available(*host, "without new connections"))?;
     world.cluster.network.heal();
     world.cluster.restart(leader)?;
+    world.finish_script()
+}
+
+/// Checks that a follower serves although it can't dial any peer.
+pub fn forward_without_dialing(world: &mut World) -> Result<(), String> {
+    let (leader, followers) = world.leader_and_followers()?;
+    let [follower, _, ..] = followers[..] else { return world.finish_script() };
+    world.cluster.log_fault(format_args!("member {follower} restarts, and can't open connections"));
+    for to in followers.into_iter().chain([leader]) {
+        world.cluster.network.set_link(follower, to, Link { refuses_connections: true, ..Link::default() });
+    }
+    world.cluster.crash(follower, Crash::PowerLoss);
+    world.cluster.restart(follower)?;
+    world.expect_available(follower, "without outbound connections")?;
+    world.cluster.network.heal();
     world.finish_script()
 }

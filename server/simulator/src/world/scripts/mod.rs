@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// votes.
 const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 
-const SCRIPTS: [Script; 18] = [
+const SCRIPTS: [Script; 19] = [
     Script::new("wan-faults", Setup::Wan, wan::survive_faults),
     Script::new("leader-priorities", Setup::Wan, priorities::follow_priorities),
     Script::new("transient-storage-outage", Setup::Wan, storage::cluster_wide_outage),
@@ -59,6 +59,7 @@ const SCRIPTS: [Script; 18] = [
     Script::new("lost-first-snapshot", Setup::Lan, catch_up::lose_first_snapshot),
     Script::new("crash-after-snapshot", Setup::Lan, catch_up::crash_after_snapshot),
     Script::new("no-new-connections", Setup::Lan, connections::fail_over_without_dialing),
+    Script::new("undialable-leader", Setup::Lan, connections::forward_without_dialing),
     Script::new("torn-writes", Setup::Lan, torn_writes::lose_power_during_writes),
     Script::new("failed-transfer", Setup::Lan, transfer::regain_leadership),
 ];
