@@ -17,12 +17,9 @@ use quorate_wal::{HardState, Wal};
 use crate::storage::log_store::LogStore;
 use crate::types::{self, Entry, Proposal};
 
-/// Number of entries that are searched for a request. Each election without a write adds a blank one.
-const MAX_SEARCHED_ENTRIES: usize = 64;
-
 /// Returns the checksum of the last request at or before the index `last`.
 pub async fn checksum_through(wal: &Wal, last: u64) -> Option<peer::EntrySum> {
-    for index in (1..=last).rev().take(MAX_SEARCHED_ENTRIES) {
+    for index in (1..=last).rev() {
         let entry = read_entry(wal, Position::new(wal.term_of(index)?, index)).await?;
         if let Some(sum) = request_checksum(&entry) {
             return Some(sum);
@@ -122,6 +119,13 @@ mod tests {
         }
         let of_later_term = peer::AppendRequest { sum: Some(checksum(3, 2, b"x")), ..Default::default() };
         assert_eq!(find(&own, &of_later_term).await, None, "Raft decides between different terms");
+    }
+
+    #[tokio::test]
+    async fn request_is_found_before_many_other_entries() {
+        let dir = tempfile::tempdir().unwrap();
+        let wal = create_wal(&dir.path().join("wal"), &[&["a"][..], &[""; 200]].concat()).await;
+        assert_eq!(checksum_through(&wal, 201).await, Some(checksum(2, 1, b"a")));
     }
 
     #[test]
