@@ -16,11 +16,15 @@ pub fn lose_power_during_writes(world: &mut World) -> Result<(), String> {
     for round in 0..POWER_FAILURES {
         let (leader, followers) = world.leader_and_followers()?;
         let [follower, ..] = followers[..] else { return Err("the cluster has too few voters".to_owned()) };
+        let is_writing = |world: &World| world.cluster.members[&follower].disk.is_writing();
+        // The entry could join a pending batch, which keeps its low latency.
+        world.expect_eventually("the follower keeps writing", |world| !is_writing(world))?;
         world.machine(follower)?.disk.set_fixed_latency(500 * MS);
         let put = Operation::Put { key: KEYS[0].clone(), value: format!("{round:x<VALUE_BYTES$}").into() };
         let write = async move |components| put.execute(&components).await.is_ok();
+        // The others may commit the entry before it reaches this follower.
         if world.call(leader, world.election_timeouts(1), write)? != Some(true)
-            || !world.machine(follower)?.disk.is_writing()
+            || !world.wait_for(world.election_timeouts(1), is_writing)?
         {
             return Err(format!("member {follower} isn't writing a committed entry"));
         }
