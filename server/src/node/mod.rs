@@ -332,10 +332,8 @@ impl RunningMember {
         let routes = routes.router(service.raft.clone(), self.lessor.clone()).merge(self.admin.version_router());
         let routes = routes.merge(pod.map(|pod| pod.peer_routes(service.raft.clone())).unwrap_or_default());
         let services = peer::services(service, self.member.clone(), routes);
-        if let Some(listener) = listeners.first() {
-            let reverse = services.clone().serve_reverse_connections(listener.options().clone());
-            self.internal_tasks.spawn(self.stop_peers.clone().run_until_cancelled_owned(reverse));
-        }
+        let reverse = services.clone().serve_reverse_connections();
+        self.internal_tasks.spawn(self.stop_peers.clone().run_until_cancelled_owned(reverse));
         let connections = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
         for listener in listeners {
             let services = services.clone();

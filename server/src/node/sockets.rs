@@ -31,7 +31,7 @@ impl Sockets {
     pub async fn bind(config: &Config, security: &Security) -> Result<Self, listener::Error> {
         let client = client_options(config);
         let peer = listener::Options {
-            max_concurrent_streams: 10_000,
+            max_concurrent_streams: quorate_api::peer::MAX_CONCURRENT_STREAMS,
             keepalive_interval: Some(config.raft_read_timeout),
             // Any connection may be a peer's reserve. The peer closes its others sooner.
             keepalive_timeout: config.raft_write_timeout.max(quorate_consensus::Timing::from_config(config).reserve),

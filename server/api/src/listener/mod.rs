@@ -142,10 +142,6 @@ impl Listener {
         Ok(listeners)
     }
 
-    pub fn options(&self) -> &Options {
-        &self.options
-    }
-
     /// Makes [`Listener::serve`] send gRPC clients to other members while `diverts` is true.
     pub fn divert_while(self, diverts: watch::Receiver<bool>) -> Self {
         Self { diverts, ..self }

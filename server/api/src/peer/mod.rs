@@ -15,4 +15,4 @@ mod upgrade;
 
 pub use connection::Connection;
 pub use service::Service;
-pub use services::{Services, process_route, services};
+pub use services::{MAX_CONCURRENT_STREAMS, Services, process_route, services};

@@ -3,13 +3,14 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use quorate_consensus::{MAX_MESSAGE_BYTES, PeerHandler};
+use quorate_consensus::{MAX_MESSAGE_BYTES, PeerHandler, Timing};
 use quorate_member::process_id::{self, ProcessId};
 use quorate_proto::insight::insight_server::InsightServer;
 use quorate_proto::peer::peer_server::PeerServer;
@@ -22,6 +23,8 @@ use tower::Service as _;
 use super::{Connection, Service, downgrade, hash, members, upgrade};
 use crate::client::{Member, insight};
 use crate::{admin, listener};
+
+pub const MAX_CONCURRENT_STREAMS: u32 = 10_000;
 
 /// Services of the peer port. Cheap to clone.
 #[derive(Clone)]
@@ -52,12 +55,25 @@ pub fn process_route(process_id: ProcessId) -> Router {
     Router::new().route(process_id::PATH, get(move || std::future::ready(Json(process_id))))
 }
 
+/// Only the leader can reopen a reverse connection, so it must detect its loss as soon as the follower does.
+fn reverse_options(timing: Timing) -> listener::Options {
+    listener::Options {
+        max_concurrent_streams: MAX_CONCURRENT_STREAMS,
+        keepalive_interval: Some(timing.keepalive),
+        keepalive_timeout: timing.inactivity,
+        reuse_port: false,
+        drain_timeout: Duration::ZERO,
+    }
+}
+
 impl Services {
     /// Serves the followers that can't dial this member, whenever it leads. Never returns.
-    pub async fn serve_reverse_connections(self, options: listener::Options) {
+    pub async fn serve_reverse_connections(self) {
         let Self { service, peer, .. } = self;
+        let timing = service.raft.timing();
         let call = move |request, _: &Totals| peer.clone().call(request);
-        let serve = |connection| listener::serve_connection(connection, options.clone(), call.clone(), Arc::default());
+        let serve =
+            |connection| listener::serve_connection(connection, reverse_options(timing), call.clone(), Arc::default());
         PeerHandler(&service.raft).keep_reverse_connections(serve).await;
     }
 
@@ -119,5 +135,17 @@ mod tests {
                 is_already_running(Identity { cluster_id: 1, member_id: 2 }, &urls, timing, Default::default()).await;
             assert_eq!(found, runs, "{probe:?} {pre_vote:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_reverse_connection_is_closed() {
+        let timing = Timing::new(Duration::from_millis(100), Duration::from_secs(1));
+        let (mut follower, leader) = tokio::io::duplex(1024);
+        let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        tokio::io::AsyncWriteExt::write_all(&mut follower, preface_and_settings).await.unwrap();
+        let call = |request, _: &Totals| admin::serve(Router::new(), request);
+        let started = tokio::time::Instant::now();
+        listener::serve_connection(leader, reverse_options(timing), call, Arc::default()).await;
+        assert_eq!(started.elapsed().as_secs(), 7);
     }
 }

@@ -28,6 +28,7 @@ use crate::membership::convert::stored_membership;
 use crate::membership::rules::ChangeContext;
 use crate::membership::{Member, convert, logging};
 use crate::status::Status;
+use crate::timing::Timing;
 use crate::transport::{Traffic, probe};
 
 /// Backoff for polling: a leader may become ready, or be confirmed by a quorum, without a status notification.
@@ -309,6 +310,10 @@ impl Handle {
 
     pub fn identity(&self) -> Identity {
         self.0.local.identity
+    }
+
+    pub fn timing(&self) -> Timing {
+        self.0.local.transport.timing()
     }
 
     pub fn process_id(&self) -> ProcessId {

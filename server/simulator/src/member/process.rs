@@ -185,7 +185,7 @@ async fn serve_peers<T>(
     let routes = routes.router(raft.clone(), lessor.clone()).merge(admin.version_router());
     let service = peer::Service { raft, store, lessor, snapshot_dir: MEMBER_DIR.into() };
     let services = peer::services(service, member, routes);
-    let reverse = services.clone().serve_reverse_connections(host::listener_options());
+    let reverse = services.clone().serve_reverse_connections();
     let handler = move |request, connection: &peer::Connection| services.serve(request, connection);
     let meter = || Arc::new(peer::Connection::new(Arc::new(consensus::NoopObserver)));
     let serve = |socket| listener::serve_connection(socket, host::listener_options(), handler.clone(), meter());
