@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::chaos;
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::link::Link;
 use quorate_e2e::environment::machines::PEER_PORT;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Check};
@@ -66,13 +67,37 @@ async fn peers_dial_source_address_only_if_member_opts_in() {
     }
 }
 
-#[tokio::test]
-async fn followers_serve_although_they_cannot_dial_leader() {
+/// Starts a cluster whose first member leads, and can't be dialed.
+async fn start_with_undialable_leader() -> (Cluster, Link) {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
     let link = cluster.link(0).await.unwrap();
     cluster.launch_all().await.unwrap();
     cluster.transfer_leadership(0).await.unwrap();
     link.cut();
+    // For 1.5 election timeouts after a leader's last heartbeat, a member reports any successor that it learns of.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    (cluster, link)
+}
+
+#[tokio::test]
+async fn undialable_leader_reports_successful_transfer() {
+    let (cluster, _link) = start_with_undialable_leader().await;
+    let target = cluster.members()[1].id().await.unwrap();
+    cluster.members()[0].client().await.unwrap().move_leader(target).await.unwrap();
+    assert_eq!(cluster.members()[1].status().await.unwrap().leader(), target);
+}
+
+#[tokio::test]
+async fn undialable_leader_removes_itself() {
+    let (cluster, _link) = start_with_undialable_leader().await;
+    let leader = &cluster.members()[0];
+    let removed = leader.client().await.unwrap().member_remove(leader.id().await.unwrap()).await.unwrap();
+    assert_eq!(removed.members().len(), 2);
+}
+
+#[tokio::test]
+async fn followers_serve_although_they_cannot_dial_leader() {
+    let (cluster, _link) = start_with_undialable_leader().await;
     for member in &cluster.members()[1..] {
         wait::until("a write, a read and a lease request", WAIT_TIMEOUT, async || {
             let mut client = member.client().await?;

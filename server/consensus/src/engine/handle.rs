@@ -263,10 +263,17 @@ impl Handle {
             transferee_member_id = new,
             "leadership transfer starting"
         );
-        match tokio::time::timeout(timeout, status.wait_for(|now| now.transfer_outcome(term, target).is_some())).await {
-            Ok(Ok(now)) if now.leader == target => {}
-            Ok(Ok(_)) | Err(_) => return Err(Error::LeaderFailed),
-            Ok(Err(_)) => return Err(Error::Stopped),
+        let outcome = async {
+            tokio::select! {
+                now = status.wait_for(|now| now.transfer_outcome(term, target).is_some()) => {
+                    now.map(|now| now.leader == target).map_err(|_| Error::Stopped)
+                }
+                // The new leader may be unable to dial this member.
+                () = probe::wait_until_elected(&self.0.local.transport, target, term) => Ok(true),
+            }
+        };
+        if !tokio::time::timeout(timeout, outcome).await.unwrap_or(Ok(false))? {
+            return Err(Error::LeaderFailed);
         }
         tracing::info!(
             local_member_id = old,

@@ -63,7 +63,11 @@ impl Reconfigurator {
                 mark!("raft: leader transfers leadership before its removal");
                 let successor = handle.engine().successor().ok_or(Error::NotLeader)?;
                 handle.move_leader(successor, self.local.request_timeout).await?;
-                Err(Error::NotLeader)
+                if handle.leader() == successor {
+                    return Err(Error::NotLeader);
+                }
+                // The successor hasn't reached this member, so a retry here would find no leader.
+                self.local.transport.change_members(successor, change).await
             }
             ChangeStep::Write(step) => {
                 self.validate(&change, &membership).await?;

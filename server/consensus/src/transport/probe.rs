@@ -9,6 +9,7 @@ use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::presence_client::PresenceClient;
 use quorate_proto::peer::{ProbeRequest, ProbeResponse, VoteRequest};
 use quorate_tls::net::dial::Dialer;
+use quorate_wal::Wal;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -28,6 +29,9 @@ const ACTIVE_PEER_HEADER: &str = "x-quorate-active-peer";
 const COMMIT_TERM_HEADER: &str = "x-quorate-commit-term";
 const COMMIT_INDEX_HEADER: &str = "x-quorate-commit-index";
 
+/// The responding member's term, if it has won that election.
+const ELECTED_HEADER: &str = "x-quorate-elected";
+
 /// Returns this member's response to a probe.
 pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     let mut response = Response::new(ProbeResponse {});
@@ -42,14 +46,35 @@ pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
         response.metadata_mut().insert(COMMIT_TERM_HEADER, term.into());
         response.metadata_mut().insert(COMMIT_INDEX_HEADER, index.into());
     }
+    if let Some(state) = transport.integrity().wal().and_then(Wal::state)
+        && state.vote_committed
+        && state.vote == transport.own_id()
+    {
+        response.metadata_mut().insert(ELECTED_HEADER, state.term.into());
+    }
     response
+}
+
+fn number(response: &Response<ProbeResponse>, header: &str) -> Option<u64> {
+    response.metadata().get(header)?.to_str().ok()?.parse().ok()
+}
+
+/// Polls another member until it has won an election after `term`. Earlier releases never report that.
+pub async fn wait_until_elected(transport: &Transport, target: u64, term: u64) {
+    loop {
+        tokio::time::sleep(transport.timing().ping).await;
+        if let Some(Ok(response)) = request_probe(transport, target, Traffic::Heartbeat).await
+            && number(&response, ELECTED_HEADER) > Some(term)
+        {
+            return;
+        }
+    }
 }
 
 /// Returns the last committed entry of the process that gets this member's appends. Earlier releases report none.
 pub async fn committed(transport: &Transport, target: u64) -> Option<Position> {
     let response = request_probe(transport, target, Traffic::Log).await?.ok()?;
-    let number = |header| response.metadata().get(header)?.to_str().ok()?.parse().ok();
-    Some(Position::new(number(COMMIT_TERM_HEADER)?, number(COMMIT_INDEX_HEADER)?))
+    Some(Position::new(number(&response, COMMIT_TERM_HEADER)?, number(&response, COMMIT_INDEX_HEADER)?))
 }
 
 /// Returns the peers that another member is in contact with. Earlier releases report none.
