@@ -53,6 +53,12 @@ async fn leader_with_hung_wal_is_replaced_once_commits_need_it() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn leader_of_mixed_cluster_with_hung_wal_is_replaced_in_partial_partition() {
+    assert_served("unfinalized idle hung-leader-disk partial-partition").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn leader_with_hung_wal_transfers_leadership_on_request() {
     assert_served("hung-leader-disk transfer-leadership").await;
 }

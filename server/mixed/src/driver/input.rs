@@ -108,8 +108,11 @@ impl Driver {
     /// A leader whose WAL has stalled commits only while it reaches a quorum of other members.
     fn tick_wal_stall(&mut self) -> bool {
         let voters = || self.raft.active_followers().filter(|(_, progress)| progress.is_voter);
-        // A successor needs a quorum without this member's vote, and with most disks full might not get one.
-        if 2 * voters().count() <= self.raft.voters().len() || self.handle.refuses_growth() {
+        // A successor needs a quorum without this member's vote, and with most disks full might not get one. It may reach
+        // voters that this member doesn't, which etcd's protocol doesn't show. On a full disk, reads must continue.
+        let size = self.raft.voters().len();
+        let possible_votes = if self.handle.has_full_disk() { voters().count() } else { size.saturating_sub(1) };
+        if 2 * possible_votes <= size || self.handle.refuses_growth() {
             self.wal_lag = WalLag::default();
             return false;
         }
