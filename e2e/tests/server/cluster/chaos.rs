@@ -53,6 +53,28 @@ async fn leader_with_hung_wal_is_replaced_once_commits_need_it() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn replacement_is_reported_only_once_it_is_committed() {
+    let mut cluster = deploy("lose-wal").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
+    let id = client.status().await.unwrap().header().unwrap().member_id();
+    cluster.kill(1).await.unwrap();
+    cluster.delete(1, cluster.members[1].wal_dir()).await.unwrap();
+    let frozen = cluster.members[2].data_volume.freeze().unwrap();
+    cluster.start(1).unwrap();
+    cluster.machines.member_mut(0).unwrap().process.wait_for_log("removed member").await.unwrap();
+    let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    // The member's first request holds the leader's lock until it times out.
+    for _ in 0..2 {
+        let error = leader.member_remove(id).await.unwrap_err().to_string();
+        assert!(error.contains("timed out"), "{error}");
+    }
+    assert!(!cluster.machines.member(1).unwrap().process.log().contains("this member was replaced"));
+    drop(frozen);
+    cluster.wait_until_healthy(1).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn leader_of_mixed_cluster_with_hung_wal_is_replaced_in_partial_partition() {
     assert_served("unfinalized idle hung-leader-disk partial-partition").await;
 }

@@ -56,6 +56,10 @@ impl Reconfigurator {
         self.reads.catch_up_as_leader().await?;
         self.finish_joint_change().await?;
         let membership = self.raft.membership();
+        // A pending change may still be discarded, so it justifies neither success nor a refusal. The caller retries.
+        if self.is_pending(&membership) {
+            return Err(Error::NotLeader);
+        }
         match change.next_step(self.local.identity.member_id, &membership) {
             ChangeStep::Done => Ok(()),
             ChangeStep::TransferLeadership => {
@@ -85,6 +89,9 @@ impl Reconfigurator {
             self.reads.catch_up_as_leader().await?;
             return self.finish_joint_change().await;
         }
+        if self.is_pending(&membership) {
+            return Ok(());
+        }
         let is_ready = |id| self.has_caught_up(id) && self.local.transport.is_responsive(id);
         match next_voter(membership.membership(), is_ready) {
             // The member may have exited or lost its data since it caught up. Promoting it would add an unavailable
@@ -98,6 +105,10 @@ impl Reconfigurator {
             }
             _ => Ok(()),
         }
+    }
+
+    fn is_pending(&self, membership: &StoredMembership) -> bool {
+        types::position_or_start(membership.log_id().as_ref()).index > self.local.applied.borrow().index
     }
 
     /// Leaves joint consensus if a membership change was interrupted between its two entries. Only earlier releases
