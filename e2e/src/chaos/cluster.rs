@@ -205,8 +205,11 @@ impl Cluster {
     pub fn supervise(&mut self) -> Result<(), Error> {
         for at in 0..self.members.len() {
             if self.has_exited(at)? && self.members[at].started.elapsed() > RESTART_INTERVAL {
+                let log = self.machines.member(at).map(|exited| exited.process.log()).unwrap_or_default();
+                let is_import_refused = log.lines().last().is_some_and(|line| line.contains("the conversion needs"));
                 let member = &mut self.members[at];
                 match member.joined {
+                    None if is_import_refused && self.trial.has(Condition::NearlyFullDisks) => {}
                     // It can't be replaced automatically. etcd exits too, once it reaches the leader.
                     None if self.trial.is_mixed() && !member.wal_dir().exists() => {}
                     None => member.exits += 1,

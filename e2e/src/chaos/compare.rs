@@ -73,7 +73,7 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
             found.insert(Symptom::FailedCommand(stage), format!("{stage}: {failure}"));
         }
     }
-    for (&stage, own) in &ours.stages {
+    for (&stage, own) in ours.stages.iter().filter(|(stage, _)| !needs_vote_without_wal(trial, **stage)) {
         // If etcd refused a command, it was spared the command's effects.
         let Some(control) = etcd.stages.get(&stage).filter(|_| !etcd.failures.contains_key(&stage)) else { continue };
         // If the leadership had moved on one side, the event may hit only our leader.
@@ -115,6 +115,12 @@ pub fn compare(trial: &Trial, etcd: &Report, ours: &Report) -> Differences {
         found.extend(too_many_peers(trial, etcd, ours));
     }
     found
+}
+
+/// Returns whether a quorum needs the member that has lost its WAL. etcd can let it vote, which may lose writes.
+fn needs_vote_without_wal(trial: &Trial, stage: Stage) -> bool {
+    let has_hung_disk = trial.has(Condition::HungLeaderDisk) || trial.has(Condition::HungFollowerDisk);
+    stage == Stage::During(Event::LoseWal) && has_hung_disk && !trial.has(Deployment::FiveMembers)
 }
 
 fn slow_commands(etcd: &Report, ours: &Report) -> impl Iterator<Item = (Symptom, String)> {
