@@ -81,6 +81,20 @@ async fn leader_of_mixed_cluster_with_hung_wal_is_replaced_in_partial_partition(
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn leader_of_mixed_cluster_with_stalled_wal_keeps_its_term_if_others_have_no_quorum() {
+    let mut cluster = deploy("mixed").await;
+    let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    let term = leader.status().await.unwrap().raft_term();
+    cluster.kill(1).await.unwrap();
+    let frozen = cluster.members[0].data_volume.freeze().unwrap();
+    leader.put("key", "stalled", None).await.unwrap_err();
+    drop(frozen);
+    cluster.wait_until_healthy(2).await.unwrap();
+    assert_eq!(leader.put("key", "value", None).await.unwrap().header().unwrap().raft_term(), term);
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn leader_with_hung_wal_transfers_leadership_on_request() {
     assert_served("hung-leader-disk transfer-leadership").await;
 }

@@ -70,7 +70,7 @@ impl Driver {
 
     pub(super) async fn on_tick(&mut self) -> Result<(), Error> {
         // The election timer pauses during fsyncs, as in etcd. An etcd leader sends no heartbeats during its own.
-        if self.raft.is_leader() || !self.after_sync.is_syncing() {
+        if self.raft.is_leader() && !self.is_silent || !self.after_sync.is_syncing() {
             self.raft.tick(rand::random());
         }
         self.exchange_disk_states();
@@ -108,18 +108,22 @@ impl Driver {
     /// A leader whose WAL has stalled commits only while it reaches a quorum of other members.
     fn tick_wal_stall(&mut self) -> bool {
         let voters = || self.raft.active_followers().filter(|(_, progress)| progress.is_voter);
-        // A successor needs a quorum without this member's vote, and with most disks full might not get one. It may reach
-        // voters that this member doesn't, which etcd's protocol doesn't show. On a full disk, reads must continue.
-        let size = self.raft.voters().len();
-        let possible_votes = if self.handle.has_full_disk() { voters().count() } else { size.saturating_sub(1) };
-        if 2 * possible_votes <= size || self.handle.refuses_growth() {
+        // A successor needs a quorum without this member's vote, and with most disks full might not get one.
+        let reaches_quorum = 2 * voters().count() > self.raft.voters().len();
+        let must_stay = !reaches_quorum && (self.raft.voters().len() <= 2 || self.handle.has_full_disk());
+        self.is_silent = false;
+        if !self.raft.is_leader() || must_stay || self.handle.refuses_growth() {
             self.wal_lag = WalLag::default();
             return false;
         }
         let matched = voters().map(|(_, progress)| progress.matched).max().unwrap_or_default();
         let ticks = self.wal_lag.tick(self.raft.log().last().index, self.storage.wal.durable_index(), matched);
         let options = self.startup.options();
-        options.heartbeat * ticks > options.election * WAL_LAG_TIMEOUTS
+        let is_stalled = options.heartbeat * ticks > options.election * WAL_LAG_TIMEOUTS;
+        // The followers may reach voters that this member doesn't. Their pre-votes find that out, and otherwise leave
+        // this member its term. A transfer would skip them.
+        self.is_silent = is_stalled && !reaches_quorum;
+        is_stalled && reaches_quorum
     }
 
     /// A leader whose store has stalled still commits, but can't renew or expire leases, or change the membership.

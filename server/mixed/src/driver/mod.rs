@@ -121,6 +121,8 @@ struct Driver {
     stalled_for: Duration,
     stall_doublings: u32,
     wal_lag: WalLag,
+    /// Whether this leader sends nothing until its stalled fsync ends, like etcd's.
+    is_silent: bool,
     /// Each returns the index through which to purge the log.
     flushing: JoinSet<Result<u64, Error>>,
     /// The applied index at the start of the last flush.
@@ -219,6 +221,7 @@ fn spawn(
         stalled_for: Duration::ZERO,
         stall_doublings: 0,
         wal_lag: WalLag::default(),
+        is_silent: false,
         flushing: JoinSet::new(),
         snapshot_index: store.flushed().index,
         is_flush_due: store.flushed() < store.applied(),

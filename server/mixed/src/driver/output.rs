@@ -80,7 +80,11 @@ impl Driver {
     }
 
     pub(super) fn send(&mut self, message: Message) {
-        if message.to == message.from { self.raft.step(message) } else { self.transport.send(message) }
+        if message.to == message.from {
+            self.raft.step(message);
+        } else if !self.is_silent {
+            self.transport.send(message);
+        }
     }
 
     pub(super) fn start_applying(&mut self) {
