@@ -54,12 +54,13 @@ impl Reconfigurator {
         let _guard = self.reconfiguring.lock().await;
         // The membership may be stale if this leader has been deposed, or hasn't committed an entry in its term yet.
         self.reads.catch_up_as_leader().await?;
+        // A pending change may still be discarded, so it justifies neither success nor a refusal.
+        while self.is_pending(&self.raft.membership()) {
+            tokio::time::sleep(self.local.transport.timing().heartbeat).await;
+            self.reads.catch_up_as_leader().await?;
+        }
         self.finish_joint_change().await?;
         let membership = self.raft.membership();
-        // A pending change may still be discarded, so it justifies neither success nor a refusal. The caller retries.
-        if self.is_pending(&membership) {
-            return Err(Error::NotLeader);
-        }
         match change.next_step(self.local.identity.member_id, &membership) {
             ChangeStep::Done => Ok(()),
             ChangeStep::TransferLeadership => {
