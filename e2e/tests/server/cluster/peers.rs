@@ -75,7 +75,8 @@ async fn start_with_undialable_leader() -> (Cluster, Link) {
     cluster.transfer_leadership(0).await.unwrap();
     link.cut();
     // For 1.5 election timeouts after a leader's last heartbeat, a member reports any successor that it learns of.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    // And a removal needs peers that have been connected for 5 s.
+    tokio::time::sleep(Duration::from_secs(6)).await;
     (cluster, link)
 }
 
