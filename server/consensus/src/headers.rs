@@ -1,5 +1,9 @@
 //! The headers of the peer protocol.
 
+use std::str::FromStr;
+
+use tonic::metadata::MetadataMap;
+
 pub const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
 pub const FROM_HEADER: &str = "x-server-from";
 pub const TO_HEADER: &str = "x-raft-to";
@@ -13,3 +17,8 @@ pub const REASON_HEADER: &str = "x-quorate-reason";
 /// Header of membership changes and probes: the nonce of the caller's
 /// [`ProcessId`](quorate_member::process_id::ProcessId).
 pub const PROCESS_HEADER: &str = "x-quorate-process";
+
+/// Returns `None` if the header is missing or malformed.
+pub fn parse_header<T: FromStr>(headers: &MetadataMap, name: &str) -> Option<T> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
+}

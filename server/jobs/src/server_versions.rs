@@ -22,7 +22,7 @@ pub fn own(raft: &consensus::Handle) -> Release {
 /// `None`.
 pub async fn fetch_all(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Release>> {
     let own_id = raft.identity().member_id;
-    let (members, timeout) = (raft.status().members, raft.fetch_timeout());
+    let (members, timeout) = (raft.status().members, raft.timing().fetch);
     let others = members
         .iter()
         .filter(|member| member.id != own_id)

@@ -2,7 +2,7 @@
 
 use quorate_consensus::{
     self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, PeerError, PeerHandler, REASON_HEADER,
-    REMOVED_HEADER, SnapshotError,
+    REMOVED_HEADER, SnapshotError, parse_header,
 };
 use quorate_proto::peer;
 use tonic::metadata::MetadataValue;
@@ -11,7 +11,7 @@ use tonic::{Code, Request, Status};
 /// Changes the membership. A refusal has the status that etcd sends to clients, because the calling member passes it on
 /// unchanged.
 pub async fn change_member(raft: &Handle, request: Request<peer::MemberChange>) -> Result<peer::MemberChanged, Status> {
-    let nonce = request.metadata().get(PROCESS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let nonce = parse_header(request.metadata(), PROCESS_HEADER);
     match PeerHandler(raft).change_member(request.into_inner(), nonce).await {
         Ok(()) => Ok(peer::MemberChanged {}),
         Err(PeerError::Raft(error)) => {

@@ -327,11 +327,6 @@ impl Handle {
         self.0.local.transport.process_id()
     }
 
-    /// Returns the timeout for a request to another member on a new connection.
-    pub fn fetch_timeout(&self) -> Duration {
-        self.0.local.transport.timing().fetch
-    }
-
     /// Returns the leader's member ID, or 0 if no leader is known.
     pub fn leader(&self) -> u64 {
         self.0.local.status.borrow().leader

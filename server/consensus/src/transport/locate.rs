@@ -16,7 +16,7 @@ use tonic::metadata::MetadataMap;
 
 use super::Transport;
 use super::addresses::Route;
-use crate::headers::PROCESS_HEADER;
+use crate::headers::{PROCESS_HEADER, parse_header};
 
 /// The sender's `--initial-advertise-peer-urls`, if it has `--unsafe-advertise-source-address`.
 const ADVERTISED_HEADER: &str = "x-quorate-advertised";
@@ -81,10 +81,10 @@ impl Transport {
 
     /// Records a probe of member `from` with the source address `ip`.
     pub(crate) fn on_probe(&self, from: u64, ip: IpAddr, headers: &MetadataMap) {
-        let Some(nonce) = headers.get(PROCESS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok()) else {
+        let Some(nonce) = parse_header(headers, PROCESS_HEADER) else {
             return;
         };
-        let local_ip = headers.get(LOCAL_IP_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let local_ip = parse_header(headers, LOCAL_IP_HEADER);
         let mut urls = self.urls(from);
         urls.retain(|url| headers.get_all(ADVERTISED_HEADER).iter().any(|advertised| advertised == url));
         self.addresses.route(from).origin.send_replace(Some(Origin { nonce, ip, local_ip, urls }));

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::{NO_MEMBER, Traffic, Transport};
-use crate::headers::REMOVED_HEADER;
+use crate::headers::{REMOVED_HEADER, parse_header};
 use crate::observer::NoopObserver;
 use crate::timing::Timing;
 
@@ -55,16 +55,12 @@ pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     response
 }
 
-fn number(response: &Response<ProbeResponse>, header: &str) -> Option<u64> {
-    response.metadata().get(header)?.to_str().ok()?.parse().ok()
-}
-
 /// Polls another member until it has won an election after `term`. Earlier releases never report that.
 pub async fn wait_until_elected(transport: &Transport, target: u64, term: u64) {
     loop {
         tokio::time::sleep(transport.timing().ping).await;
         if let Some(Ok(response)) = request_probe(transport, target, Traffic::Heartbeat).await
-            && number(&response, ELECTED_HEADER) > Some(term)
+            && parse_header(response.metadata(), ELECTED_HEADER) > Some(term)
         {
             return;
         }
@@ -74,7 +70,10 @@ pub async fn wait_until_elected(transport: &Transport, target: u64, term: u64) {
 /// Returns the last committed entry of the process that gets this member's appends. Earlier releases report none.
 pub async fn committed(transport: &Transport, target: u64) -> Option<Position> {
     let response = request_probe(transport, target, Traffic::Log).await?.ok()?;
-    Some(Position::new(number(&response, COMMIT_TERM_HEADER)?, number(&response, COMMIT_INDEX_HEADER)?))
+    Some(Position::new(
+        parse_header(response.metadata(), COMMIT_TERM_HEADER)?,
+        parse_header(response.metadata(), COMMIT_INDEX_HEADER)?,
+    ))
 }
 
 /// Returns the peers that another member is in contact with. Earlier releases report none.

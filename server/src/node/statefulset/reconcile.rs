@@ -36,7 +36,7 @@ impl Pod {
         dial: &Dialer,
     ) -> Result<(), Box<dyn std::error::Error>> {
         let replicas = self.scale.get().await?.spec.replicas;
-        let pods = self.probe(replicas, dial, raft.fetch_timeout()).await;
+        let pods = self.probe(replicas, dial, raft.timing().fetch).await;
         let members = raft.status().members;
         let view = LeaderView { own_ordinal: self.ordinal, urls: &self.urls, members: &members, pods: &pods };
         let mut outcome = Ok(());

@@ -233,7 +233,7 @@ impl<'a> PasswordSync<'a> {
 
     /// Returns the bodies of the successful responses, including this pod's.
     async fn ask_peers(&self, path: &'static str) -> Vec<Bytes> {
-        let (members, timeout) = (self.member.raft().status().members, self.member.raft().fetch_timeout());
+        let (members, timeout) = (self.member.raft().status().members, self.member.raft().timing().fetch);
         let urls = members.iter().flat_map(|member| &member.peer_urls);
         let requests = urls.map(|url| fetch::get(self.dial, url, path, timeout));
         let responses = futures::future::join_all(requests).await.into_iter().flatten();

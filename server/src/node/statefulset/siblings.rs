@@ -32,7 +32,7 @@ pub struct Siblings<'a> {
 
 impl<'a> Siblings<'a> {
     pub fn new(pod: &'a Pod, raft: &'a consensus::Handle, dial: &'a Dialer) -> Self {
-        let peers = PeerHttpClient { dial, timeout: raft.fetch_timeout() };
+        let peers = PeerHttpClient { dial, timeout: raft.timing().fetch };
         Self { pod, raft, peers, count: None, conflicts: BTreeMap::new(), warnings: Warnings::default() }
     }
 

@@ -27,7 +27,7 @@ where
     F: Future<Output = Result<Response<R>, Status>>,
 {
     let raft = member.raft();
-    let timeout = duration + raft.fetch_timeout();
+    let timeout = duration + raft.timing().fetch;
     let servers = raft.engine().takeover_status(raft).members;
     let (mut calls, mut responses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     for peer in members(member) {
