@@ -94,6 +94,20 @@ async fn put(member: &Member, key: &str) {
     put_until_accepted(&mut member.client().await.unwrap(), key, b"").await;
 }
 
+#[tokio::test]
+async fn only_one_of_concurrent_removals_of_leader_succeeds() {
+    let cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let id = cluster.members()[leader].id().await.unwrap();
+    let client = cluster.members()[(leader + 1) % 3].client().await.unwrap();
+    let successes = wait::until("a removal that passes the strict check", WAIT_TIMEOUT, async || {
+        let results = futures::future::join_all((0..4).map(async |_| client.clone().member_remove(id).await)).await;
+        let successes = results.iter().flatten().count();
+        Ok(if successes > 0 { Check::Ready(successes) } else { Check::Pending(format!("{results:?}")) })
+    });
+    assert_eq!(successes.await.unwrap(), 1);
+}
+
 /// Of three voters, one is dead. A fourth member is still catching up and can't vote yet. Removing the healthy follower
 /// must be rejected: only the leader and the dead member would remain as voters, with no quorum to promote the fourth.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

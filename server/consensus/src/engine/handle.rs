@@ -213,18 +213,13 @@ impl Handle {
     }
 
     async fn change_with_retries(&self, change: Change, token: Option<&str>) -> Result<(), Error> {
-        let before = self.status().members;
-        let (mut status, mut backoff, mut is_retry) = (self.watch_status(), POLL_BACKOFF, false);
+        let (mut status, mut backoff) = (self.watch_status(), POLL_BACKOFF);
         loop {
             status.mark_unchanged();
             match self.engine().change_members(self, change.clone(), token).await {
                 Err(Error::NotLeader) => {}
-                Err(Error::Change(refusal)) if is_retry && change.is_already_applied(refusal, &before) => return Ok(()),
                 decided => return decided,
             }
-            // Despite "not leader", the attempt may take effect: if the deposed leader had started the change, the next
-            // leader completes it. Remember this, in case the retry is rejected as a duplicate.
-            is_retry = true;
             tokio::select! {
                 Ok(()) = status.changed() => backoff.reset(),
                 () = backoff.wait() => {}

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::ChangeMembers;
 use quorate_format::position::Position;
 
-use super::{Member, strict};
+use super::strict;
 use crate::types::{Peer, StoredMembership};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,16 +95,6 @@ impl Change {
         matches!(self, Change::Replace(Replacement { former_id, id, .. }) if has(*id) && !has(*former_id))
     }
 
-    /// Returns whether the rejection of a retry shows that an earlier attempt succeeded. `before` are the members
-    /// before the first attempt.
-    pub(crate) fn is_already_applied(&self, refusal: Refusal, before: &[Member]) -> bool {
-        before.iter().any(|member| match (self, refusal) {
-            (Change::Remove(id), Refusal::NotFound) => member.id == *id,
-            (Change::Promote(id), Refusal::NotLearner) => member.id == *id && member.is_learner,
-            _ => false,
-        })
-    }
-
     /// Returns the voter set after the change, or `None` if it stays the same.
     pub fn voters_after(&self, membership: &StoredMembership) -> Option<BTreeSet<u64>> {
         let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -142,26 +132,6 @@ impl Change {
                     )])),
                 ])
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retried_membership_change_is_recognized_as_already_applied() {
-        let before = [1, 2, 3, 4].map(|id| Member { id, peer_urls: Vec::new(), is_learner: id == 4 });
-        for (change, refusal, is_applied) in [
-            (Change::Remove(3), Refusal::NotFound, true),
-            (Change::Remove(4), Refusal::NotFound, true),
-            (Change::Remove(3), Refusal::LastVoter, false),
-            (Change::Remove(9), Refusal::NotFound, false),
-            (Change::Promote(4), Refusal::NotLearner, true),
-            (Change::Promote(3), Refusal::NotLearner, false),
-        ] {
-            assert_eq!(change.is_already_applied(refusal, &before), is_applied, "{change:?} {refusal}");
         }
     }
 }
