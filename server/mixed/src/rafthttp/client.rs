@@ -67,11 +67,7 @@ impl Client {
             Some(connection) => connection,
             None => self.connect().await?,
         };
-        let exchange = async {
-            let response = self.send(&mut connection, request).await?;
-            let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await?;
-            Ok((body, connection.requests.ready().await.is_ok()))
-        };
+        let exchange = self.exchange(&mut connection, request);
         let outcome = timeout(self.local.options.timing.inactivity, exchange).await.unwrap_or(Err(Error::Timeout));
         match &outcome {
             Ok((_, true)) => self.keep(connection),
@@ -103,6 +99,23 @@ impl Client {
             timeout(self.local.options.timing.inactivity, self.send(&mut connection, probe())).await?
         };
         matches!(response.await, Ok(_) | Err(Error::Status { .. } | Error::Finalized | Error::Native))
+    }
+
+    /// Waits until the peer has responded to a probe, and leaves `connection` ready for the next request.
+    pub async fn wait_until_serving(&self, connection: &mut Connection) -> Result<(), Error> {
+        let (_, is_reusable) = timeout(self.local.options.timing.fetch, self.exchange(connection, probe())).await??;
+        // A proxy may close each connection after one response.
+        if !is_reusable {
+            *connection = self.connect().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the body of a successful response, and whether the connection is still open.
+    async fn exchange(&self, connection: &mut Connection, request: Request<Body>) -> Result<(Bytes, bool), Error> {
+        let response = self.send(connection, request).await?;
+        let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await?;
+        Ok((body, connection.requests.ready().await.is_ok()))
     }
 
     async fn connect_to(&self, url: &str) -> io::Result<Connection> {
