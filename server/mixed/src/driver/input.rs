@@ -19,6 +19,15 @@ const MAX_STALL_DOUBLINGS: u32 = 6;
 /// Election timeouts by which a leader's WAL may lag behind a follower's.
 const WAL_LAG_TIMEOUTS: u32 = 2;
 
+/// What a leader does about a stall of its WAL.
+#[derive(PartialEq)]
+enum StallAction {
+    Transfer,
+    /// The followers may reach voters that this member doesn't. Their pre-votes find that out, and otherwise leave this
+    /// member its term. A transfer would skip them.
+    StopSending,
+}
+
 impl Driver {
     pub(super) fn on_command(&mut self, command: Command) {
         let (term, is_leader) = (self.raft.term(), self.raft.is_leader());
@@ -74,7 +83,7 @@ impl Driver {
             self.raft.tick(rand::random());
         }
         self.exchange_disk_states();
-        self.transfer_if_stalled();
+        self.handle_stalls();
         let (options, log) = (self.startup.options(), self.raft.log());
         self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
         self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
@@ -92,9 +101,10 @@ impl Driver {
         self.handle.set_peer_disks(&self.status, peers);
     }
 
-    fn transfer_if_stalled(&mut self) {
-        let (is_wal_stalled, is_store_stalled) = (self.tick_wal_stall(), self.tick_store_stall());
-        if (is_wal_stalled || is_store_stalled)
+    fn handle_stalls(&mut self) {
+        let (wal_action, is_store_stalled) = (self.tick_wal_stall(), self.tick_store_stall());
+        self.is_silent = wal_action == Some(StallAction::StopSending);
+        if (wal_action == Some(StallAction::Transfer) || is_store_stalled)
             && let Some(successor) = self.handle.engine().successor()
         {
             let part = if is_store_stalled { "store" } else { "WAL" };
@@ -106,24 +116,20 @@ impl Driver {
     }
 
     /// A leader whose WAL has stalled commits only while it reaches a quorum of other members.
-    fn tick_wal_stall(&mut self) -> bool {
+    fn tick_wal_stall(&mut self) -> Option<StallAction> {
         let voters = || self.raft.active_followers().filter(|(_, progress)| progress.is_voter);
         // A successor needs a quorum without this member's vote, and with most disks full might not get one.
         let reaches_quorum = 2 * voters().count() > self.raft.voters().len();
         let must_stay = !reaches_quorum && (self.raft.voters().len() <= 2 || self.handle.has_full_disk());
-        self.is_silent = false;
         if !self.raft.is_leader() || must_stay || self.handle.refuses_growth() {
             self.wal_lag = WalLag::default();
-            return false;
+            return None;
         }
         let matched = voters().map(|(_, progress)| progress.matched).max().unwrap_or_default();
         let ticks = self.wal_lag.tick(self.raft.log().last().index, self.storage.wal.durable_index(), matched);
         let options = self.startup.options();
         let is_stalled = options.heartbeat * ticks > options.election * WAL_LAG_TIMEOUTS;
-        // The followers may reach voters that this member doesn't. Their pre-votes find that out, and otherwise leave
-        // this member its term. A transfer would skip them.
-        self.is_silent = is_stalled && !reaches_quorum;
-        is_stalled && reaches_quorum
+        is_stalled.then_some(if reaches_quorum { StallAction::Transfer } else { StallAction::StopSending })
     }
 
     /// A leader whose store has stalled still commits, but can't renew or expire leases, or change the membership.
