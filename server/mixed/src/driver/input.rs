@@ -7,6 +7,7 @@ use quorate_member::takeover::TakeoverState;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
+use super::stall::{Stall, StallAction};
 use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY, WalLag};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::{Event, PeerInfo};
@@ -16,17 +17,6 @@ const STALL_TIMEOUTS: u32 = 3;
 /// The same before the leader has applied an entry of its term.
 const NEW_LEADER_STALL_TIMEOUTS: u32 = 30;
 const MAX_STALL_DOUBLINGS: u32 = 6;
-/// Election timeouts by which a leader's WAL may lag behind a follower's.
-const WAL_LAG_TIMEOUTS: u32 = 2;
-
-/// What a leader does about a stall of its WAL.
-#[derive(PartialEq)]
-enum StallAction {
-    Transfer,
-    /// The followers may reach voters that this member doesn't. Their pre-votes find that out, and otherwise leave this
-    /// member its term. A transfer would skip them.
-    StopSending,
-}
 
 impl Driver {
     pub(super) fn on_command(&mut self, command: Command) {
@@ -79,7 +69,7 @@ impl Driver {
 
     pub(super) async fn on_tick(&mut self) -> Result<(), Error> {
         // The election timer pauses during fsyncs, as in etcd. An etcd leader sends no heartbeats during its own.
-        if self.raft.is_leader() && !self.is_silent || !self.after_sync.is_syncing() {
+        if self.raft.is_leader() && !self.transport.is_muted() || !self.after_sync.is_syncing() {
             self.raft.tick(rand::random());
         }
         self.exchange_disk_states();
@@ -102,9 +92,12 @@ impl Driver {
     }
 
     fn handle_stalls(&mut self) {
-        let (wal_action, is_store_stalled) = (self.tick_wal_stall(), self.tick_store_stall());
-        self.is_silent = wal_action == Some(StallAction::StopSending);
-        if (wal_action == Some(StallAction::Transfer) || is_store_stalled)
+        // A successor needs a quorum without this member's vote.
+        let reaches_quorum = 2 * self.voter_matches().count() > self.raft.voters().len();
+        let (wal_lag, is_store_stalled) = (self.tick_wal_lag(reaches_quorum), self.tick_store_stall());
+        let action = Stall { wal_lag, is_store_stalled, reaches_quorum }.action(self.startup.options().election);
+        self.transport.set_muted(action == Some(StallAction::Mute));
+        if action == Some(StallAction::Transfer)
             && let Some(successor) = self.handle.engine().successor()
         {
             let part = if is_store_stalled { "store" } else { "WAL" };
@@ -115,21 +108,21 @@ impl Driver {
         }
     }
 
-    /// A leader whose WAL has stalled commits only while it reaches a quorum of other members.
-    fn tick_wal_stall(&mut self) -> Option<StallAction> {
-        let voters = || self.raft.active_followers().filter(|(_, progress)| progress.is_voter);
-        // A successor needs a quorum without this member's vote, and with most disks full might not get one.
-        let reaches_quorum = 2 * voters().count() > self.raft.voters().len();
+    /// Returns the match indexes of the other voters that respond.
+    fn voter_matches(&self) -> impl Iterator<Item = u64> {
+        self.raft.active_followers().filter(|(_, progress)| progress.is_voter).map(|(_, progress)| progress.matched)
+    }
+
+    /// Returns zero if no other member could win an election. With most disks full, none might.
+    fn tick_wal_lag(&mut self, reaches_quorum: bool) -> Duration {
         let must_stay = !reaches_quorum && (self.raft.voters().len() <= 2 || self.handle.has_full_disk());
         if !self.raft.is_leader() || must_stay || self.handle.refuses_growth() {
             self.wal_lag = WalLag::default();
-            return None;
+            return Duration::ZERO;
         }
-        let matched = voters().map(|(_, progress)| progress.matched).max().unwrap_or_default();
+        let matched = self.voter_matches().max().unwrap_or_default();
         let ticks = self.wal_lag.tick(self.raft.log().last().index, self.storage.wal.durable_index(), matched);
-        let options = self.startup.options();
-        let is_stalled = options.heartbeat * ticks > options.election * WAL_LAG_TIMEOUTS;
-        is_stalled.then_some(if reaches_quorum { StallAction::Transfer } else { StallAction::StopSending })
+        self.startup.options().heartbeat * ticks
     }
 
     /// A leader whose store has stalled still commits, but can't renew or expire leases, or change the membership.

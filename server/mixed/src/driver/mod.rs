@@ -6,6 +6,7 @@ mod heartbeats;
 mod input;
 mod output;
 mod requests;
+mod stall;
 mod storage;
 mod sync;
 mod wal_lag;
@@ -121,8 +122,6 @@ struct Driver {
     stalled_for: Duration,
     stall_doublings: u32,
     wal_lag: WalLag,
-    /// Whether this leader sends nothing until its stalled fsync ends, like etcd's.
-    is_silent: bool,
     /// Each returns the index through which to purge the log.
     flushing: JoinSet<Result<u64, Error>>,
     /// The applied index at the start of the last flush.
@@ -221,7 +220,6 @@ fn spawn(
         stalled_for: Duration::ZERO,
         stall_doublings: 0,
         wal_lag: WalLag::default(),
-        is_silent: false,
         flushing: JoinSet::new(),
         snapshot_index: store.flushed().index,
         is_flush_due: store.flushed() < store.applied(),
@@ -288,7 +286,10 @@ impl Driver {
                         self.on_event(event).await?;
                     }
                 }
-                messages = self.after_sync.ready() => messages.into_iter().for_each(|message| self.send(message)),
+                messages = self.after_sync.ready() => {
+                    self.transport.set_muted(false);
+                    messages.into_iter().for_each(|message| self.send(message));
+                }
                 Some(outcomes) = self.applying.join_next() => self.on_applied(outcomes??)?,
                 Some(index) = self.flushing.join_next() => self.purge(index??).await?,
             }

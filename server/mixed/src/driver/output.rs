@@ -82,7 +82,7 @@ impl Driver {
     pub(super) fn send(&mut self, message: Message) {
         if message.to == message.from {
             self.raft.step(message);
-        } else if !self.is_silent {
+        } else {
             self.transport.send(message);
         }
     }

@@ -24,6 +24,7 @@ mod stream;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -96,6 +97,7 @@ struct Inner {
     peers: Mutex<BTreeMap<u64, Arc<Peer>>>,
     /// Cancels the latest incoming snapshot.
     incoming_snapshot: Mutex<Option<DropGuard>>,
+    is_muted: AtomicBool,
     _stop: DropGuard,
 }
 
@@ -103,7 +105,8 @@ impl Transport {
     pub fn new(options: Options, events: mpsc::Sender<Event>) -> Self {
         let local = Arc::new(Local::new(options, events));
         let _stop = local.stop.clone().drop_guard();
-        Self(Arc::new(Inner { local, peers: Mutex::default(), incoming_snapshot: Mutex::default(), _stop }))
+        let (peers, incoming_snapshot, is_muted) = Default::default();
+        Self(Arc::new(Inner { local, peers, incoming_snapshot, is_muted, _stop }))
     }
 
     /// Sets the applied members. The list may be stale, so a peer that it lacks stays until the store has its removal.
@@ -125,9 +128,20 @@ impl Transport {
 
     /// Never blocks, and may drop the message.
     pub fn send(&self, message: Message) {
-        if let Ok(peer) = self.peer(message.to) {
+        if !self.is_muted()
+            && let Ok(peer) = self.peer(message.to)
+        {
             peer.send(message);
         }
+    }
+
+    /// Makes [`send`](Self::send) drop all messages. The connections stay open.
+    pub fn set_muted(&self, is_muted: bool) {
+        self.0.is_muted.store(is_muted, Ordering::Relaxed);
+    }
+
+    pub fn is_muted(&self) -> bool {
+        self.0.is_muted.load(Ordering::Relaxed)
     }
 
     pub fn is_unreachable(&self, id: u64) -> bool {
@@ -256,6 +270,18 @@ mod tests {
         joiner.transport.send(append(1));
         assert!(matches!(leader.event().await, Event::Message(message) if message == append(1)));
         assert!(matches!(joiner.transport.peers()[&1], PeerInfo { is_quorate: true, version: VERSION, .. }));
+    }
+
+    #[tokio::test]
+    async fn messages_are_dropped_only_while_muted() {
+        let node = Node::start(7, 1).await;
+        let peer = node.add(&serve(2, Router::new()).await);
+        let stream = peer.clone().open_stream(Stream::Message, Server { is_quorate: false, version: VERSION });
+        for (index, is_muted) in [(1, true), (2, false)] {
+            node.transport.set_muted(is_muted);
+            node.transport.send(Message { index, ..append(2) });
+        }
+        assert_eq!(frame::Reader::new(stream, TIMEOUT, peer.meter.clone()).message().await.unwrap().index, 2);
     }
 
     #[tokio::test]
