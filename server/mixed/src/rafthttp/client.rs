@@ -103,11 +103,14 @@ impl Client {
 
     /// Waits until the peer has responded to a probe, and leaves `connection` ready for the next request.
     pub async fn wait_until_serving(&self, connection: &mut Connection) -> Result<(), Error> {
-        let (_, is_reusable) = timeout(self.local.options.timing.fetch, self.exchange(connection, probe())).await??;
-        // A proxy may close each connection after one response.
-        if !is_reusable {
-            *connection = self.connect().await?;
+        match timeout(self.local.options.timing.fetch, self.exchange(connection, probe())).await? {
+            Ok((_, true)) => return Ok(()),
+            // A proxy may close each connection after one response, or forward no probes.
+            Ok((_, false)) | Err(Error::Native) => {}
+            Err(Error::Status { status, .. }) if status.is_client_error() => {}
+            Err(error) => return Err(error),
         }
+        *connection = self.connect().await?;
         Ok(())
     }
 

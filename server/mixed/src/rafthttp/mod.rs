@@ -285,6 +285,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn stream_is_requested_although_proxy_rejects_probe_or_closes_connection() {
+        for status in [StatusCode::OK, StatusCode::FORBIDDEN, StatusCode::NOT_FOUND] {
+            let (node, (sender, mut requests)) = (Node::start(7, 1).await, mpsc::unbounded_channel());
+            let probe = axum::routing::get(move || std::future::ready((status, [("connection", "close")])));
+            let stream = move || std::future::ready(sender.send(()).unwrap_or_default());
+            node.add(&serve(2, Router::new().route(routes::PROBING_PATH, probe).fallback(stream)).await);
+            tokio::time::timeout(TIMEOUT, requests.recv()).await.unwrap().unwrap();
+        }
+    }
+
+    #[tokio::test]
     async fn finalize_entry_is_streamed_only_to_quorate() {
         let node = Node::start(7, 1).await;
         let peer = node.add(&serve(2, Router::new()).await);
