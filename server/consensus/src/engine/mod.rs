@@ -60,7 +60,8 @@ pub trait Engine: Any + Send + Sync {
     fn last_index(&self) -> u64;
 
     /// Validates and proposes a change. `token` is the client's, for a leader that checks it again.
-    /// [`Error::NotLeader`] means that the attempt has no effect.
+    /// [`Error::NotLeader`] means that the attempt has no effect, unless the leader runs a release that uses joint
+    /// consensus.
     async fn change_members(&self, raft: &Handle, change: Change, token: Option<&str>) -> Result<(), Error>;
 
     /// Returns the members that were added as voters, but remain Raft learners until they have caught up.

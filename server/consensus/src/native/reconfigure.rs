@@ -51,7 +51,7 @@ impl Reconfigurator {
     }
 
     async fn execute_change(&self, handle: &Handle, change: Change) -> Result<(), Error> {
-        let _guard = self.reconfiguring.lock().await;
+        let guard = self.reconfiguring.lock().await;
         // The membership may be stale if this leader has been deposed, or hasn't committed an entry in its term yet.
         self.reads.catch_up_as_leader().await?;
         // A pending change may still be discarded, so it justifies neither success nor a refusal.
@@ -71,6 +71,8 @@ impl Reconfigurator {
                 if handle.leader() == successor {
                     return Err(Error::NotLeader);
                 }
+                // The successor may be forwarding its own removal to this member.
+                drop(guard);
                 // The successor hasn't reached this member, so a retry here would find no leader.
                 self.local.transport.change_members(successor, change).await
             }
