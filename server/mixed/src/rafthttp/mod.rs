@@ -287,9 +287,9 @@ mod tests {
     #[tokio::test]
     async fn stream_is_requested_although_proxy_rejects_probe_or_closes_connection() {
         for status in [StatusCode::OK, StatusCode::FORBIDDEN, StatusCode::NOT_FOUND] {
-            let (node, (sender, mut requests)) = (Node::start(7, 1).await, mpsc::unbounded_channel());
+            let (node, (sender, mut requests)) = (Node::start(7, 1).await, mpsc::channel(1));
             let probe = axum::routing::get(move || std::future::ready((status, [("connection", "close")])));
-            let stream = move || std::future::ready(sender.send(()).unwrap_or_default());
+            let stream = move || async move { sender.send(()).await.unwrap_or_default() };
             node.add(&serve(2, Router::new().route(routes::PROBING_PATH, probe).fallback(stream)).await);
             tokio::time::timeout(TIMEOUT, requests.recv()).await.unwrap().unwrap();
         }
