@@ -106,8 +106,7 @@ impl Client {
         match timeout(self.local.options.timing.fetch, self.exchange(connection, probe())).await? {
             Ok((_, true)) => return Ok(()),
             // A proxy may close each connection after one response, or forward no probes.
-            Ok((_, false)) | Err(Error::Native) => {}
-            Err(Error::Status { status, .. }) if status.is_client_error() => {}
+            Ok((_, false)) | Err(Error::Native | Error::Status { .. }) => {}
             Err(error) => return Err(error),
         }
         *connection = self.connect().await?;

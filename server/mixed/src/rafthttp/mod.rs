@@ -286,7 +286,7 @@ mod tests {
 
     #[tokio::test]
     async fn stream_is_requested_although_proxy_rejects_probe_or_closes_connection() {
-        for status in [StatusCode::OK, StatusCode::FORBIDDEN, StatusCode::NOT_FOUND] {
+        for status in [StatusCode::OK, StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE] {
             let (node, (sender, mut requests)) = (Node::start(7, 1).await, mpsc::channel(1));
             let probe = axum::routing::get(move || std::future::ready((status, [("connection", "close")])));
             let stream = move || async move { sender.send(()).await.unwrap_or_default() };
