@@ -1,22 +1,13 @@
 //! Passes commands, network events and ticks to Raft.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_member::takeover::TakeoverState;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
-use super::stall::{Stall, StallAction};
-use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY, WalLag};
+use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::{Event, PeerInfo};
-
-/// Election timeouts that a leader's store may spend on one batch.
-const STALL_TIMEOUTS: u32 = 3;
-/// The same before the leader has applied an entry of its term.
-const NEW_LEADER_STALL_TIMEOUTS: u32 = 30;
-const MAX_STALL_DOUBLINGS: u32 = 6;
 
 impl Driver {
     pub(super) fn on_command(&mut self, command: Command) {
@@ -89,54 +80,6 @@ impl Driver {
         self.transport.set_disk_full(self.handle.has_full_disk());
         let peers = self.transport.peers().into_iter().map(|(id, peer)| (id, peer.has_full_disk));
         self.handle.set_peer_disks(&self.status, peers);
-    }
-
-    fn handle_stalls(&mut self) {
-        // A successor needs a quorum without this member's vote.
-        let reaches_quorum = 2 * self.voter_matches().count() > self.raft.voters().len();
-        let (wal_lag, is_store_stalled) = (self.tick_wal_lag(reaches_quorum), self.tick_store_stall());
-        let action = Stall { wal_lag, is_store_stalled, reaches_quorum }.action(self.startup.options().election);
-        self.transport.set_muted(action == Some(StallAction::Mute));
-        if action == Some(StallAction::Transfer)
-            && let Some(successor) = self.handle.engine().successor()
-        {
-            let part = if is_store_stalled { "store" } else { "WAL" };
-            tracing::warn!(to = format!("{successor:x}"), "transferring leadership because the {part} has stalled");
-            (self.stalled_for, self.wal_lag) = Default::default();
-            self.stall_doublings = MAX_STALL_DOUBLINGS.min(self.stall_doublings + u32::from(is_store_stalled));
-            self.raft.transfer_leadership(successor);
-        }
-    }
-
-    /// Returns the match indexes of the other voters that respond.
-    fn voter_matches(&self) -> impl Iterator<Item = u64> {
-        self.raft.active_followers().filter(|(_, progress)| progress.is_voter).map(|(_, progress)| progress.matched)
-    }
-
-    /// Returns zero if no other member could win an election. With most disks full, none might.
-    fn tick_wal_lag(&mut self, reaches_quorum: bool) -> Duration {
-        let must_stay = !reaches_quorum && (self.raft.voters().len() <= 2 || self.handle.has_full_disk());
-        if !self.raft.is_leader() || must_stay || self.handle.refuses_growth() {
-            self.wal_lag = WalLag::default();
-            return Duration::ZERO;
-        }
-        let matched = self.voter_matches().max().unwrap_or_default();
-        let ticks = self.wal_lag.tick(self.raft.log().last().index, self.storage.wal.durable_index(), matched);
-        self.startup.options().heartbeat * ticks
-    }
-
-    /// A leader whose store has stalled still commits, but can't renew or expire leases, or change the membership.
-    ///
-    /// etcd's protocol doesn't show what the followers have applied. So that the leadership doesn't circle while all
-    /// stores are slow, a new leader waits longer, and each transfer doubles this member's wait.
-    fn tick_store_stall(&mut self) -> bool {
-        let (options, log) = (self.startup.options(), self.raft.log());
-        // The job that watches the disks decides about a full one.
-        let is_waiting = self.raft.is_leader() && !self.applying.is_empty() && !self.handle.has_full_disk();
-        self.stalled_for = if is_waiting { self.stalled_for + options.heartbeat } else { Duration::ZERO };
-        let is_new_leader = log.term_of(log.applied()) != Some(self.raft.term());
-        let timeouts = if is_new_leader { NEW_LEADER_STALL_TIMEOUTS } else { STALL_TIMEOUTS } << self.stall_doublings;
-        self.stalled_for > options.election * timeouts
     }
 
     /// etcd drops a proposal that it can't append, and its client waits for a timeout. This member tries again.

@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 
 const MAX_SAMPLES: usize = 1024;
+/// A minute with the default heartbeat interval.
+const RECENT_TICKS: usize = 600;
 
 #[derive(Default)]
 pub struct WalLag {
@@ -11,6 +13,9 @@ pub struct WalLag {
     samples: VecDeque<(u64, u32)>,
     /// Ticks without progress since a follower has had the first sample.
     behind_ticks: u32,
+    lag: u32,
+    /// For each recent tick, the lag that an fsync has ended.
+    recovered: VecDeque<u32>,
 }
 
 impl WalLag {
@@ -18,7 +23,10 @@ impl WalLag {
     ///
     /// Equally slow disks finish up to one fsync apart, so the time that the follower took is subtracted.
     pub fn tick(&mut self, last: u64, durable: u64, matched: u64) -> u32 {
-        if std::mem::replace(&mut self.durable, durable) != durable {
+        let has_synced = std::mem::replace(&mut self.durable, durable) != durable;
+        self.recovered.push_front(if has_synced { self.lag } else { 0 });
+        self.recovered.truncate(RECENT_TICKS);
+        if has_synced {
             self.samples.retain(|(index, _)| *index > durable);
             self.behind_ticks = 0;
         }
@@ -26,9 +34,15 @@ impl WalLag {
             self.samples.push_back((last, 0));
         }
         self.samples.iter_mut().filter(|(index, _)| *index > matched).for_each(|(_, ticks)| *ticks += 1);
-        let Some((_, follower_ticks)) = self.samples.front().filter(|(index, _)| *index <= matched) else { return 0 };
-        self.behind_ticks += 1;
-        self.behind_ticks.saturating_sub(*follower_ticks)
+        let replicated = self.samples.front().filter(|(index, _)| *index <= matched);
+        self.behind_ticks += u32::from(replicated.is_some());
+        self.lag = replicated.map_or(0, |(_, follower_ticks)| self.behind_ticks.saturating_sub(*follower_ticks));
+        self.lag
+    }
+
+    /// Returns the highest lag that a recent fsync has ended.
+    pub fn recovered(&self) -> u32 {
+        self.recovered.iter().copied().max().unwrap_or_default()
     }
 }
 
@@ -42,6 +56,17 @@ mod tests {
             let mut lag = WalLag::default();
             assert_eq!((0..30).map(|_| lag.tick(5, 4, matched)).max(), Some(expected));
             assert_eq!(lag.tick(5, 5, matched), 0);
+        }
+    }
+
+    #[test]
+    fn lag_counts_as_recovered_for_limited_time_after_its_fsync() {
+        let mut lag = WalLag::default();
+        for (ticks, durable, expected) in [(11, 4, 0), (RECENT_TICKS, 5, 11), (1, 5, 0)] {
+            for _ in 0..ticks {
+                lag.tick(5, durable, 5);
+                assert_eq!(lag.recovered(), expected);
+            }
         }
     }
 
