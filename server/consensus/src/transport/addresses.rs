@@ -29,7 +29,7 @@ struct PeerUrls {
     current: Vec<String>,
     /// The peer URLs before the last update. The member listens there until it restarts with the new ones.
     former: Vec<String>,
-    /// The URL at which the member was found after a failed probe.
+    /// The URL at which the member was found after a failed or slow probe.
     preferred: Option<String>,
     warnings: Throttle,
     route: Arc<Route>,

@@ -3,44 +3,60 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 #[derive(Default)]
 pub struct Connections {
-    /// Dropping a receiver aborts its connection.
-    open: Mutex<Vec<oneshot::Receiver<()>>>,
-    /// The number of open connections on which the peer has sent data.
-    established: AtomicUsize,
+    open: Mutex<Vec<Entry>>,
     closed: Notify,
+}
+
+/// Dropping it aborts its connection.
+struct Entry {
+    registration: oneshot::Receiver<()>,
+    started: Instant,
+    /// Whether the connection is open, and the peer has sent data on it.
+    is_established: Arc<AtomicBool>,
 }
 
 impl Connections {
     pub async fn track<S>(self: &Arc<Self>, connecting: impl Future<Output = io::Result<S>>) -> io::Result<Tracked<S>> {
         let (mut registration, receiver) = oneshot::channel();
-        self.open.lock().retain_mut(|connection| connection.now_or_never().is_none());
-        self.open.lock().push(receiver);
+        self.open.lock().retain_mut(|entry| (&mut entry.registration).now_or_never().is_none());
+        let is_established = Arc::<AtomicBool>::default();
+        let entry = Entry { registration: receiver, started: Instant::now(), is_established: is_established.clone() };
+        self.open.lock().push(entry);
         let stream = tokio::select! {
             biased;
             () = registration.cancellation() => Err(aborted()),
             connected = connecting => connected,
         }?;
-        Ok(Tracked { stream, is_established: false, registration, connections: self.clone() })
+        Ok(Tracked { stream, is_established, registration, connections: self.clone() })
     }
 
     pub fn any_established(&self) -> bool {
-        self.established.load(Ordering::Relaxed) > 0
+        self.open.lock().iter().any(|entry| entry.is_established.load(Ordering::Relaxed))
     }
 
     /// Fails all connections and connection attempts.
     pub fn abort(&self) {
         self.open.lock().clear();
+    }
+
+    /// Fails those on which the peer has sent nothing since they started, at least `timeout` ago.
+    pub fn abort_silent(&self, timeout: Duration) {
+        self.open
+            .lock()
+            .retain(|entry| entry.is_established.load(Ordering::Relaxed) || entry.started.elapsed() < timeout);
     }
 
     /// Completes if a connection has closed since the last call.
@@ -50,12 +66,12 @@ impl Connections {
 }
 
 fn aborted() -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionAborted, "the member has restarted at another address")
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the member responds at another address")
 }
 
 pub struct Tracked<S> {
     stream: S,
-    is_established: bool,
+    is_established: Arc<AtomicBool>,
     registration: oneshot::Sender<()>,
     /// Keeps the registration alive if the peer isn't a known member, or stops being one.
     connections: Arc<Connections>,
@@ -67,8 +83,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tracked<S> {
         if Pin::new(&mut self.stream).poll_read(cx, buf)?.is_pending() {
             return self.registration.poll_canceled(cx).map(|()| Err(aborted()));
         }
-        if buf.filled().len() > before && !std::mem::replace(&mut self.is_established, true) {
-            self.connections.established.fetch_add(1, Ordering::Relaxed);
+        if buf.filled().len() > before {
+            self.is_established.store(true, Ordering::Relaxed);
         }
         Poll::Ready(Ok(()))
     }
@@ -84,9 +100,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
 
 impl<S> Drop for Tracked<S> {
     fn drop(&mut self) {
-        if self.is_established {
-            self.connections.established.fetch_sub(1, Ordering::Relaxed);
-        }
+        self.is_established.store(false, Ordering::Relaxed);
         self.connections.closed.notify_one();
     }
 }

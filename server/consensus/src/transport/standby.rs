@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::future::select_ok;
+use futures::future::{join3, select_all};
 use quorate_member::wakeups;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -55,7 +56,7 @@ impl Transport {
             let failures = Notify::new();
             futures::join!(
                 self.probe_periodically(target, &route, &failures),
-                self.choose_urls(target, &failures),
+                self.choose_urls(target, &route, &failures),
                 self.follow_restarts(target, &route)
             );
         }))
@@ -66,8 +67,14 @@ impl Transport {
         loop {
             // gRPC connections suffice, because framed ones are optional.
             let probe = |traffic| self.probe_channel(target, traffic);
-            let (heartbeat, log, forward) =
-                futures::join!(probe(Traffic::Heartbeat), probe(Traffic::Log), probe(Traffic::Forward));
+            let mut probes = pin!(join3(probe(Traffic::Heartbeat), probe(Traffic::Log), probe(Traffic::Forward)));
+            let (heartbeat, log, forward) = match timeout(self.timing.connect, &mut probes).await {
+                Ok(results) => results,
+                Err(_) => {
+                    failures.notify_one();
+                    probes.await
+                }
+            };
             self.record_probe(target, &heartbeat, was_reachable);
             route.has_forward_failed.store(forward.is_err(), Ordering::Relaxed);
             let are_open = heartbeat.is_ok() && log.is_ok() && forward.is_ok();
@@ -99,25 +106,37 @@ impl Transport {
         }
     }
 
-    /// After each failed probe, prefers the URL at which the peer responds first. A successful dial proves too little: it
-    /// may have reached another member, or a proxy without a backend.
-    async fn choose_urls(&self, target: u64, failures: &Notify) {
+    /// After each failed or slow probe, prefers the URL at which the peer responds first. A successful dial proves too
+    /// little: it may have reached another member, or a proxy without a backend.
+    async fn choose_urls(&self, target: u64, route: &Route, failures: &Notify) {
         loop {
             failures.notified().await;
             let urls = self.addresses.current_urls(target);
+            let checks = urls.iter().map(|url| Box::pin(self.wait_for_response(target, route, url)));
             if urls.len() > 1
-                && let Ok((url, _)) = select_ok(urls.into_iter().map(|url| Box::pin(self.check_url(target, url)))).await
+                && let Ok(((), at, _)) = timeout(self.timing.inactivity, select_all(checks)).await
+                && self.urls(target).first() != Some(&urls[at])
             {
-                self.addresses.prefer(target, url);
+                self.addresses.prefer(target, urls[at].clone());
+                // Silent connections to the previous URL would last until their pings time out. The newest of them get
+                // the connect timeout too, because that URL may only be slower.
+                route.connections.abort_silent(self.timing.connect);
+                sleep(self.timing.connect).await;
+                route.connections.abort_silent(self.timing.connect);
             }
         }
     }
 
-    async fn check_url(&self, target: u64, url: String) -> Result<String, ()> {
-        let channel = self.channel_to_any(&url).map_err(drop)?;
-        match probe_within(self, target, channel, self.timing.inactivity).await {
-            Some(Ok(())) => Ok(url),
-            _ => Err(()),
+    async fn wait_for_response(&self, target: u64, route: &Route, url: &str) {
+        let mut origins = route.origin.subscribe();
+        loop {
+            if let Ok(channel) = self.channel_to_any(url)
+                && let Some(Ok(())) = probe_within(self, target, channel, self.timing.inactivity).await
+            {
+                return;
+            }
+            // The peer's own probe shows that it is back. The sleep limits the rate if both sides keep checking.
+            let _ = futures::join!(timeout(self.timing.ping, origins.changed()), sleep(self.timing.heartbeat));
         }
     }
 
