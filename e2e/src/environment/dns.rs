@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
@@ -21,18 +21,20 @@ pub struct NameServer {
     task: JoinHandle<()>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     records: HashMap<String, Ipv4Addr>,
     latency: Option<Duration>,
     /// The clients and their questions since [`NameServer::ignore_repeated_queries`].
     seen: Option<HashSet<(IpAddr, Vec<u8>)>>,
+    /// When the last response for each name is due.
+    due: HashMap<String, Instant>,
 }
 
 impl NameServer {
     pub async fn start(address: Ipv4Addr) -> Result<Self, Error> {
         let socket = UdpSocket::bind((address, 53)).await.map_err(Error::io("listening for DNS queries"))?;
-        let state = Arc::new(Mutex::new(State { records: HashMap::new(), latency: Some(Duration::ZERO), seen: None }));
+        let state = Arc::new(Mutex::new(State { latency: Some(Duration::ZERO), ..State::default() }));
         Ok(Self { task: tokio::spawn(serve(Arc::new(socket), state.clone())), state })
     }
 
@@ -43,6 +45,11 @@ impl NameServer {
     /// With `None`, queries get no response.
     pub fn set_latency(&self, latency: Option<Duration>) {
         self.state.lock().latency = latency;
+    }
+
+    /// Returns the names whose queries wait for the latency.
+    pub fn pending(&self) -> Vec<String> {
+        self.state.lock().due.iter().filter(|(_, due)| **due > Instant::now()).map(|(name, _)| name.clone()).collect()
     }
 
     /// From now on, a client gets only one response for each name.
@@ -63,8 +70,9 @@ async fn serve(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
         let mut state = state.lock();
         let question = query.get(HEADER_BYTES..length).unwrap_or_default();
         if state.seen.as_mut().is_none_or(|seen| seen.insert((client.ip(), question.to_vec())))
-            && let Some((latency, response)) = state.latency.zip(respond(&query[..length], &state.records))
+            && let Some((latency, (name, response))) = state.latency.zip(respond(&query[..length], &state.records))
         {
+            state.due.insert(name, Instant::now() + latency);
             let socket = socket.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(latency).await;
@@ -74,15 +82,16 @@ async fn serve(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
     }
 }
 
-/// The format is that of RFC 1035, section 4.1.
-fn respond(query: &[u8], records: &HashMap<String, Ipv4Addr>) -> Option<Vec<u8>> {
+/// Returns the queried name and the response. The format is that of RFC 1035, section 4.1.
+fn respond(query: &[u8], records: &HashMap<String, Ipv4Addr>) -> Option<(String, Vec<u8>)> {
     let (mut labels, mut at) = (Vec::new(), HEADER_BYTES);
     while let length @ 1.. = usize::from(*query.get(at)?) {
         labels.push(String::from_utf8_lossy(query.get(at + 1..=at + length)?).to_lowercase());
         at += 1 + length;
     }
     let question = query.get(HEADER_BYTES..=at + ADDRESS_RECORD.len())?;
-    let address = records.get(&labels.join(".")).filter(|_| question.ends_with(&ADDRESS_RECORD));
+    let name = labels.join(".");
+    let address = records.get(&name).filter(|_| question.ends_with(&ADDRESS_RECORD));
     // An authoritative response without an error, and the sizes of its four sections.
     let header = [query[0], query[1], 0x85, 0x80, 0, 1, 0, address.is_some().into(), 0, 0, 0, 0];
     let mut response = [&header, question].concat();
@@ -90,5 +99,5 @@ fn respond(query: &[u8], records: &HashMap<String, Ipv4Addr>) -> Option<Vec<u8>>
         let (name_pointer, ttl, length) = ([0xc0, HEADER_BYTES as u8], 1u32.to_be_bytes(), 4u16.to_be_bytes());
         response.extend([&name_pointer[..], &ADDRESS_RECORD, &ttl, &length, &address.octets()].concat());
     }
-    Some(response)
+    Some((name, response))
 }

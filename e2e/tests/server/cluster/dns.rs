@@ -4,7 +4,9 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use quorate_e2e::certs::CertSpec;
+use quorate_e2e::chaos::Cluster;
 use quorate_e2e::environment::machines::{NAME_SERVER, PEER_PORT, client_address};
+use quorate_e2e::wait::{self, Check};
 use tokio::process::Command;
 
 use super::chaos::deploy;
@@ -43,11 +45,7 @@ async fn san_verification_refuses_former_address_while_dns_is_slow() {
     const NAME: &str = "moved.example.test";
     const TTL: Duration = Duration::from_secs(1);
     let mut cluster = deploy("one-member tls").await;
-    cluster.ca.sign("moved", &CertSpec { names: vec![NAME.into()], ..CertSpec::local("peer") }).unwrap();
-    let mut curl = Command::new("curl");
-    curl.current_dir(cluster.machines.dir())
-        .args(["--noproxy", "*", "--fail", "--insecure", "--cert", "moved.crt", "--key", "moved.key"])
-        .arg(format!("https://{}:{PEER_PORT}/version", client_address(0).ip()));
+    let mut curl = request_as_peer(&mut cluster, &[NAME]);
     cluster.name_server.set_latency(Some(Duration::from_millis(100)));
     // The test's own address is the name server's.
     cluster.name_server.set_record(NAME.into(), NAME_SERVER);
@@ -56,4 +54,46 @@ async fn san_verification_refuses_former_address_while_dns_is_slow() {
     cluster.name_server.set_record(NAME.into(), Ipv4Addr::LOCALHOST);
     tokio::time::sleep(TTL).await;
     assert!(!curl.output().await.unwrap().status.success());
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn wildcard_san_does_not_wait_for_lookups_of_other_sans() {
+    let mut cluster = deploy("one-member tls").await;
+    cluster.name_server.set_latency(Some(Duration::from_secs(3)));
+    let mut curl = request_as_peer(&mut cluster, &["*.example.test", "other.example.test"]);
+    let _curl = curl.kill_on_drop(true).spawn().unwrap();
+    wait_for_concurrent_lookups(&cluster, 2).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn restarting_member_looks_up_peers_together_with_own_name() {
+    let mut cluster = deploy("host-names").await;
+    for at in 0..3 {
+        cluster.kill(at).await.unwrap();
+    }
+    cluster.name_server.set_latency(Some(Duration::from_secs(3)));
+    cluster.start(0).unwrap();
+    wait_for_concurrent_lookups(&cluster, 3).await;
+}
+
+async fn wait_for_concurrent_lookups(cluster: &Cluster, count: usize) {
+    wait::until("concurrent lookups", Duration::from_secs(20), async || {
+        let names = cluster.name_server.pending();
+        Ok(if names.len() >= count { Check::Ready(()) } else { Check::Pending(names.join(", ")) })
+    })
+    .await
+    .unwrap();
+}
+
+/// Returns a request to the first member's peer port, with a certificate for `sans`.
+fn request_as_peer(cluster: &mut Cluster, sans: &[&str]) -> Command {
+    let names = sans.iter().map(|&name| name.into()).collect();
+    cluster.ca.sign("curl", &CertSpec { names, ..CertSpec::local("peer") }).unwrap();
+    let mut curl = Command::new("curl");
+    curl.current_dir(cluster.machines.dir())
+        .args(["--noproxy", "*", "--fail", "--insecure", "--cert", "curl.crt", "--key", "curl.key"])
+        .arg(format!("https://{}:{PEER_PORT}/version", client_address(0).ip()));
+    curl
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::uri::PathAndQuery;
 use http::{Response, Uri};
@@ -112,6 +113,14 @@ impl Dialer {
                 TcpStream::connect(&*tcp::lookup(host, *port).await?).await.map(drop)
             }
             (DialTarget::Socket(path), _) => UnixStream::connect(path).await.map(drop),
+        }
+    }
+
+    /// Starts a lookup, whose result a later connection with [`Resolution::LastKnown`] can use.
+    pub fn prefetch(&self, host: &str) {
+        if self.network.is_none() {
+            // The lookup has its own thread.
+            tcp::lookup(host, 0).now_or_never();
         }
     }
 

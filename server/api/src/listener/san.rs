@@ -3,11 +3,10 @@
 //! A certificate without SANs matches any address. Otherwise an IP SAN must equal the address, or a DNS SAN must
 //! resolve to it or match its reverse DNS name.
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::stream::{self, FuturesUnordered, StreamExt};
 use quorate_tls::net::dial::Resolution;
 use quorate_tls::peer::SubjectAltNames;
 
@@ -23,23 +22,20 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
         let ips: Vec<String> = names.ips.iter().map(IpAddr::to_string).collect();
         return Err(format!("x509: certificate is valid for {}, not {remote}", ips.join(", ")));
     }
-    let mut failures = Vec::new();
+    let (wildcards, exact): (Vec<_>, Vec<_>) = names.dns.iter().partition(|name| name.starts_with("*."));
     // Concurrent, because a certificate that all members share has many names, and each lookup may be slow.
-    let mut lookups = FuturesUnordered::new();
-    for name in names.dns.iter().filter(|name| !name.starts_with("*.")) {
-        lookups.push(async move { (name, resolve(name).await) });
-    }
-    while let Some((name, result)) = lookups.next().await {
+    let forward: FuturesUnordered<_> = exact.into_iter().map(|name| resolves_to(name, remote)).collect();
+    let reverse = stream::once(has_reverse_name(remote, &names.dns));
+    // Without a wildcard, the reverse lookup is rarely needed.
+    let mut lookups =
+        if wildcards.is_empty() { forward.chain(reverse).boxed() } else { stream::select(forward, reverse).boxed() };
+    let mut failures = Vec::new();
+    while let Some(result) = lookups.next().await {
         match result {
-            Ok(found) if found.iter().any(|address| address.ip().to_canonical() == remote) => return Ok(()),
-            Ok(_) => {}
-            Err(error) => failures.push(format!("{name}: {error}")),
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(error) => failures.push(error),
         }
-    }
-    match quorate_dns::reverse_lookup(remote).await {
-        Ok(found) if found.iter().any(|found| names.dns.iter().any(|name| matches_san(found, name))) => return Ok(()),
-        Ok(_) => {}
-        Err(error) => failures.push(error.to_string()),
     }
     Err(format!(
         "tls: \"{remote}\" does not match any of DNSNames {:?} (lookup errors: {})",
@@ -48,11 +44,17 @@ pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String
     ))
 }
 
-async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
-    match tokio::time::timeout(LOOKUP_TIMEOUT, quorate_tls::lookup(name, 0)).await {
+async fn resolves_to(name: &str, remote: IpAddr) -> Result<bool, String> {
+    let found = match tokio::time::timeout(LOOKUP_TIMEOUT, quorate_tls::lookup(name, 0)).await {
         Ok(Ok(found)) => Ok(found),
         Ok(Err(_)) | Err(_) => quorate_tls::resolve(name, 0, Resolution::LastKnown).await,
-    }
+    };
+    Ok(found.map_err(|error| format!("{name}: {error}"))?.iter().any(|address| address.ip().to_canonical() == remote))
+}
+
+async fn has_reverse_name(remote: IpAddr, names: &[String]) -> Result<bool, String> {
+    let found = quorate_dns::reverse_lookup(remote).await.map_err(|error| error.to_string())?;
+    Ok(found.iter().any(|found| names.iter().any(|name| matches_san(found, name))))
 }
 
 /// Returns true if a reverse DNS name matches a DNS SAN. As in etcd, a wildcard matches any number of labels here.
