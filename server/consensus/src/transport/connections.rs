@@ -132,6 +132,10 @@ mod tests {
             let mut open = connections.track(ready(Ok(response.as_bytes()))).await.unwrap();
             open.read_to_end(&mut Vec::new()).await.unwrap();
             assert_eq!(connections.any_established(), is_established);
+            connections.abort_silent(Duration::from_secs(3600));
+            assert!(!open.registration.is_canceled());
+            connections.abort_silent(Duration::ZERO);
+            assert_eq!(open.registration.is_canceled(), !is_established);
             drop(open);
             assert!(!connections.any_established());
         }

@@ -68,7 +68,7 @@ impl Transport {
             // gRPC connections suffice, because framed ones are optional.
             let probe = |traffic| self.probe_channel(target, traffic);
             let mut probes = pin!(join3(probe(Traffic::Heartbeat), probe(Traffic::Log), probe(Traffic::Forward)));
-            let (heartbeat, log, forward) = match timeout(self.timing.connect, &mut probes).await {
+            let (heartbeat, log, forward) = match timeout(self.timing.ping, &mut probes).await {
                 Ok(results) => results,
                 Err(_) => {
                     failures.notify_one();
@@ -114,29 +114,32 @@ impl Transport {
             let urls = self.addresses.current_urls(target);
             let checks = urls.iter().map(|url| Box::pin(self.wait_for_response(target, route, url)));
             if urls.len() > 1
-                && let Ok(((), at, _)) = timeout(self.timing.inactivity, select_all(checks)).await
+                && let Ok((took, at, _)) = timeout(self.timing.inactivity, select_all(checks)).await
                 && self.urls(target).first() != Some(&urls[at])
             {
                 self.addresses.prefer(target, urls[at].clone());
                 // Silent connections to the previous URL would last until their pings time out. The newest of them get
-                // the connect timeout too, because that URL may only be slower.
-                route.connections.abort_silent(self.timing.connect);
-                sleep(self.timing.connect).await;
-                route.connections.abort_silent(self.timing.connect);
+                // time to respond too, because that URL may work.
+                let grace = self.timing.ping + took;
+                route.connections.abort_silent(grace);
+                sleep(grace).await;
+                route.connections.abort_silent(grace);
             }
         }
     }
 
-    async fn wait_for_response(&self, target: u64, route: &Route, url: &str) {
+    /// Returns how long the successful attempt took.
+    async fn wait_for_response(&self, target: u64, route: &Route, url: &str) -> Duration {
         let mut origins = route.origin.subscribe();
         loop {
+            let started = Instant::now();
             if let Ok(channel) = self.channel_to_any(url)
                 && let Some(Ok(())) = probe_within(self, target, channel, self.timing.inactivity).await
             {
-                return;
+                return started.elapsed();
             }
-            // The peer's own probe shows that it is back. The sleep limits the rate if both sides keep checking.
-            let _ = futures::join!(timeout(self.timing.ping, origins.changed()), sleep(self.timing.heartbeat));
+            // The peer's own probe shows that it is back.
+            let _ = timeout(self.timing.ping, origins.changed()).await;
         }
     }
 
@@ -174,5 +177,43 @@ impl Transport {
             // The peer's own requests may still arrive.
             Err(error) => self.activity_log.on_failure(target, error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_member::identity::Identity;
+    use quorate_proto::peer::presence_server::{Presence, PresenceServer};
+    use quorate_proto::peer::{ProbeRequest, ProbeResponse};
+    use quorate_tls::net::dial::Dialer;
+    use tonic::transport::Server;
+    use tonic::transport::server::TcpIncoming;
+    use tonic::{Request, Response};
+
+    use super::*;
+    use crate::observer::NoopObserver;
+    use crate::timing::Timing;
+
+    struct Responder;
+
+    #[tonic::async_trait]
+    impl Presence for Responder {
+        async fn probe(&self, _: Request<ProbeRequest>) -> tonic::Result<Response<ProbeResponse>> {
+            Ok(Response::new(ProbeResponse {}))
+        }
+    }
+
+    #[tokio::test]
+    async fn second_url_replaces_silent_one_before_pings_time_out() {
+        let [silent, served] = [(); 2].map(|()| TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap());
+        let urls = [&silent, &served].map(|port| format!("http://{}", port.local_addr().unwrap()));
+        tokio::spawn(Server::builder().serve_with_incoming(PresenceServer::new(Responder), served));
+        let timing = Timing::new(Duration::from_millis(100), Duration::from_secs(3600));
+        let transport =
+            Transport::new(Identity { cluster_id: 1, member_id: 1 }, timing, Dialer::default(), Arc::new(NoopObserver));
+        transport.addresses.update(&[(2, &urls[..])].into());
+        let _standby = transport.clone().spawn_standby(2, transport.addresses.route(2));
+        let reached = async { while transport.probe_channel(2, Traffic::Log).await.is_err() {} };
+        timeout(Duration::from_secs(30), reached).await.unwrap();
     }
 }

@@ -101,8 +101,8 @@ impl Client {
         matches!(response.await, Ok(_) | Err(Error::Status { .. } | Error::Finalized | Error::Native))
     }
 
-    /// Waits until the peer has responded to a probe, and leaves `connection` ready for the next request.
-    pub async fn wait_until_serving(&self, connection: &mut Connection) -> Result<(), Error> {
+    /// Fails unless the peer responds to a probe in time. Leaves `connection` ready for the next request.
+    pub async fn check_serving(&self, connection: &mut Connection) -> Result<(), Error> {
         match timeout(self.local.options.timing.fetch, self.exchange(connection, probe())).await? {
             Ok((_, true)) => return Ok(()),
             // A proxy may close each connection after one response, or forward no probes.

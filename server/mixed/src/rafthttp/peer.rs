@@ -241,7 +241,7 @@ impl Peer {
         let timing = self.local.options.timing;
         // A starting or paused etcd accepts connections, and later serves even the requests that have timed out. Each
         // of those would replace its stream, and lose the messages that it writes there.
-        self.client.wait_until_serving(connection).await?;
+        self.client.check_serving(connection).await?;
         let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
         let response = timeout(timing.fetch, self.client.send(connection, request)).await??;
         self.set_server(self.local.identify(response.headers())?);
