@@ -27,7 +27,7 @@ struct State {
     latency: Option<Duration>,
     /// The clients and their questions since [`NameServer::ignore_repeated_queries`].
     seen: Option<HashSet<(IpAddr, Vec<u8>)>>,
-    /// When the last response for each name is due.
+    /// When the first response for each name is due, since the latency was set.
     due: HashMap<String, Instant>,
 }
 
@@ -44,10 +44,11 @@ impl NameServer {
 
     /// With `None`, queries get no response.
     pub fn set_latency(&self, latency: Option<Duration>) {
-        self.state.lock().latency = latency;
+        let mut state = self.state.lock();
+        (state.latency, state.due) = (latency, HashMap::new());
     }
 
-    /// Returns the names whose queries wait for the latency.
+    /// Returns the names whose first query waits for the latency.
     pub fn pending(&self) -> Vec<String> {
         self.state.lock().due.iter().filter(|(_, due)| **due > Instant::now()).map(|(name, _)| name.clone()).collect()
     }
@@ -72,7 +73,7 @@ async fn serve(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
         if state.seen.as_mut().is_none_or(|seen| seen.insert((client.ip(), question.to_vec())))
             && let Some((latency, (name, response))) = state.latency.zip(respond(&query[..length], &state.records))
         {
-            state.due.insert(name, Instant::now() + latency);
+            state.due.entry(name).or_insert(Instant::now() + latency);
             let socket = socket.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(latency).await;

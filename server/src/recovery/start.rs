@@ -197,7 +197,8 @@ impl<H: Host> Recovery<'_, H> {
         bootstrap::check_learners(&store, self.config.max_learners)?;
         let members = newest_members(Some(&wal), Some(&store))?;
         // The checks below wait for DNS. Raft needn't wait for it again.
-        let urls = bootstrap::parse_urls(members.iter().flat_map(|member| &member.peer_urls));
+        let peers = members.iter().filter(|member| member.id != identity.member_id);
+        let urls = bootstrap::parse_urls(peers.flat_map(|member| &member.peer_urls));
         urls.iter().filter(|url| !url.is_unix()).for_each(|url| self.dial.prefetch(url.host()));
         match self.force() {
             ForceNewCluster::Requested => self.ensure_quorum_is_lost(&members, identity).await?,

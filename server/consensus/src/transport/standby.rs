@@ -115,10 +115,9 @@ impl Transport {
             let checks = urls.iter().map(|url| Box::pin(self.wait_for_response(target, route, url)));
             if urls.len() > 1
                 && let Ok((took, at, _)) = timeout(self.timing.inactivity, select_all(checks)).await
-                && self.urls(target).first() != Some(&urls[at])
             {
                 self.addresses.prefer(target, urls[at].clone());
-                // Silent connections to the previous URL would last until their pings time out. The newest of them get
+                // Silent connections to another URL would last until their pings time out. The newest of them get
                 // time to respond too, because that URL may work.
                 let grace = self.timing.ping + took;
                 route.connections.abort_silent(grace);
@@ -182,6 +181,7 @@ impl Transport {
 
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt;
     use quorate_member::identity::Identity;
     use quorate_proto::peer::presence_server::{Presence, PresenceServer};
     use quorate_proto::peer::{ProbeRequest, ProbeResponse};
@@ -204,8 +204,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn second_url_replaces_silent_one_before_pings_time_out() {
-        let [silent, served] = [(); 2].map(|()| TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap());
+    async fn connection_to_silent_url_is_replaced_before_its_ping_times_out() {
+        futures::join!(assert_replaced(false), assert_replaced(true));
+    }
+
+    async fn assert_replaced(is_fallback: bool) {
+        let [mut silent, served] = [(); 2].map(|()| TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap());
         let urls = [&silent, &served].map(|port| format!("http://{}", port.local_addr().unwrap()));
         tokio::spawn(Server::builder().serve_with_incoming(PresenceServer::new(Responder), served));
         let timing = Timing::new(Duration::from_millis(100), Duration::from_secs(3600));
@@ -213,6 +217,10 @@ mod tests {
             Transport::new(Identity { cluster_id: 1, member_id: 1 }, timing, Dialer::default(), Arc::new(NoopObserver));
         transport.addresses.update(&[(2, &urls[..])].into());
         let _standby = transport.clone().spawn_standby(2, transport.addresses.route(2));
+        let _connection = silent.next().await;
+        if is_fallback {
+            transport.addresses.prefer(2, urls[1].clone());
+        }
         let reached = async { while transport.probe_channel(2, Traffic::Log).await.is_err() {} };
         timeout(Duration::from_secs(30), reached).await.unwrap();
     }

@@ -15,7 +15,7 @@ const MAX_STALL_DOUBLINGS: u32 = 6;
 struct Stall {
     /// How far the leader's WAL is behind the fastest follower's.
     wal_lag: Duration,
-    /// The highest lag from which the WAL has recently recovered.
+    /// The highest lag from which the WAL has recently recovered, while commits needed it.
     recovered_lag: Duration,
     is_store_stalled: bool,
     /// Whether the followers that respond are a quorum. Otherwise commits need the leader's WAL.
@@ -73,6 +73,9 @@ impl Driver {
         if !self.raft.is_leader() || must_stay || self.handle.refuses_growth() {
             self.wal_lag = WalLag::default();
             return Duration::ZERO;
+        }
+        if reaches_quorum {
+            self.wal_lag.forget_recoveries();
         }
         let matched = self.voter_matches().max().unwrap_or_default();
         let ticks = self.wal_lag.tick(self.raft.log().last().index, self.storage.wal.durable_index(), matched);

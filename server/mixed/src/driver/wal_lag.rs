@@ -40,6 +40,10 @@ impl WalLag {
         self.lag
     }
 
+    pub fn forget_recoveries(&mut self) {
+        self.recovered.clear();
+    }
+
     /// Returns the highest lag that a recent fsync has ended.
     pub fn recovered(&self) -> u32 {
         self.recovered.iter().copied().max().unwrap_or_default()
