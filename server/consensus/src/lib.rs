@@ -60,6 +60,7 @@ pub use options::Options;
 pub use quorate_member::identity::Identity;
 pub use start::{Startup, start};
 pub use status::Status;
+pub use storage::wal_limit::WalExcess;
 pub use timing::Timing;
 pub use transport::NO_MEMBER;
 pub use transport::probe::is_already_running;

@@ -123,7 +123,7 @@ impl Startup {
         monitor::start(&native.monitor);
         check_reported_terms(&handle);
         campaign::start(&native.campaigner, heartbeat, election);
-        snapshot_schedule::start(&native.raft, &native.local, self.options.snapshot_count);
+        snapshot_schedule::start(&native.raft, &native.local, &self.options);
         transfer::seek_better_leader(&native.transfers, &handle, election);
         campaign::query_peer_logs(&native.campaigner, others, was_leader);
         Ok(handle)

@@ -98,6 +98,11 @@ impl Catalog {
         Some(segment)
     }
 
+    /// Returns the index before each segment's first entry, from the newest segment to the oldest.
+    pub(super) fn boundaries(&self) -> impl Iterator<Item = u64> {
+        self.segments.iter().rev().map(|segment| segment.name.first_index.saturating_sub(1))
+    }
+
     pub(super) fn segment_count(&self) -> usize {
         self.segments.len()
     }

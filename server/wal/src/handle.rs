@@ -230,6 +230,12 @@ impl Wal {
             .await
     }
 
+    /// Returns the index through which to purge, so that the active segment and `kept` others remain. More remain if
+    /// they have entries after `max_index`. The index may be purged already.
+    pub fn purge_index(&self, kept: usize, max_index: u64) -> u64 {
+        self.shared().state.lock().catalog.boundaries().skip(kept).find(|index| *index <= max_index).unwrap_or(0)
+    }
+
     /// Returns the entries in a range of indexes. Recent entries come from memory. Others are read from disk, which
     /// blocks the thread and verifies their checksums. Returns fewer entries if the WAL ends before the range does, or
     /// if their data would exceed `limit_bytes`. But it always returns at least one entry if the range has any.

@@ -12,6 +12,7 @@ mod peers;
 pub(crate) mod priority;
 pub(crate) mod removal;
 mod serializable;
+mod wal_size;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

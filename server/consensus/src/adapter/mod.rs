@@ -228,6 +228,12 @@ impl Adapter {
         self.raft.trigger().snapshot().await
     }
 
+    /// Purges the entries through `index` that are in the last snapshot, once no append stream needs them.
+    pub async fn purge_through(&self, index: u64) -> Result<(), Stopped> {
+        let Some(zero_based) = index.checked_sub(1) else { return Ok(()) };
+        self.raft.trigger().purge_log(zero_based).await
+    }
+
     /// Takes a snapshot, and then purges all entries that were applied before this call.
     pub async fn purge_applied_log(&self) -> Result<(), Stopped> {
         let mut metrics = self.raft.metrics();

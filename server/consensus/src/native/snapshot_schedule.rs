@@ -2,13 +2,16 @@
 //!
 //! A snapshot is a flush of the store. etcd takes one every `--snapshot-count` entries. Under load, this would write
 //! many tiny files, so a busy member waits for `UNFLUSHED_ENTRIES`. Replaying that many after a crash takes well under
-//! a second.
+//! a second. Large entries cause an earlier snapshot, see [`WalExcess`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::adapter::Adapter;
 use crate::local::Local;
+use crate::options::Options;
+use crate::storage::wal_limit::WalExcess;
 
 /// Number of entries after which even a busy member takes a snapshot.
 const UNFLUSHED_ENTRIES: u64 = 200_000;
@@ -55,7 +58,9 @@ impl SnapshotSchedule {
 }
 
 /// Starts a task that takes snapshots until Raft shuts down.
-pub fn start(raft: &Arc<Adapter>, local: &Local, snapshot_count: u64) {
+pub fn start(raft: &Arc<Adapter>, local: &Local, options: &Options) {
+    let &Options { snapshot_count, catchup_entries, .. } = options;
+    let (wal, store) = (local.wal.clone(), local.store.clone());
     let (mut applied, transport) = (local.applied.clone(), local.transport.clone());
     let (raft, mut schedule) = (Arc::downgrade(raft), SnapshotSchedule::new(snapshot_count));
     tokio::spawn(async move {
@@ -67,12 +72,21 @@ pub fn start(raft: &Arc<Adapter>, local: &Local, snapshot_count: u64) {
                 snapshot: raft.snapshot_index(),
                 is_log_needed: transport.needs_entries_after_snapshot(),
             };
-            if schedule.is_due(progress) && raft.take_snapshot().await.is_err() {
+            let excess = WalExcess::find(&wal, &store, catchup_entries, progress.applied, progress.is_log_needed);
+            let is_due = schedule.is_due(progress) || excess.index > progress.snapshot;
+            if is_due && raft.take_snapshot().await.is_err() {
                 return;
             }
+            let has_excess = excess.index > wal.purged().index;
+            if has_excess && raft.purge_through(excess.index).await.is_err() {
+                return;
+            }
+            transport.overdue_purge.store(excess.overdue_index.min(progress.snapshot), Ordering::Relaxed);
             drop(raft);
-            // Sleep until the next entry is applied, unless a postponed snapshot needs another check.
-            let is_pending = progress.applied.saturating_sub(progress.snapshot) >= snapshot_count;
+            // Sleep until the next entry is applied, unless a postponed snapshot or purge needs another check.
+            let is_pending = has_excess
+                || progress.is_log_needed
+                || progress.applied.saturating_sub(progress.snapshot) >= snapshot_count;
             if !is_pending && applied.wait_for(|at| at.index > progress.applied).await.is_err() {
                 return;
             }

@@ -3,3 +3,4 @@
 pub(crate) mod checkpoint;
 pub(crate) mod log_store;
 pub(crate) mod state_machine;
+pub(crate) mod wal_limit;

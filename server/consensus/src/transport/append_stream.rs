@@ -195,6 +195,12 @@ impl Receiver {
     ) -> Option<Result<AppendResponse, RPCError<C>>> {
         let mut silent_ticks = 0;
         loop {
+            // A new leader doesn't know the follower's position before the first response.
+            if (silent_ticks > 0 || *self.responses.borrow() > 0) && self.delays_overdue_purge() {
+                return Some(Err(RPCError::Network(NetworkError::from_string(
+                    "the follower lags beyond the WAL's limit",
+                ))));
+            }
             let tick = wakeups::next(self.transport.timing().rpc);
             if let Ok(response) = tokio::time::timeout(tick, responses.next()).await {
                 return Some(response?.map_err(rpc_error));
@@ -221,6 +227,12 @@ impl Receiver {
             // openraft doesn't purge entries that are in flight, so a leader with a full disk could never free WAL space.
             Protocol::Grpc => silent_ticks >= 10 && self.has_full_disk(),
         }
+    }
+
+    fn delays_overdue_purge(&self) -> bool {
+        let (index, integrity) = (self.transport.overdue_purge.load(Ordering::Relaxed), self.transport.integrity());
+        integrity.acknowledged.get(self.target).index < index
+            && integrity.wal().is_some_and(|wal| wal.purged().index < index)
     }
 
     fn has_full_disk(&self) -> bool {

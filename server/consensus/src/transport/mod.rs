@@ -19,6 +19,7 @@ pub mod wire;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use activity_log::ActivityLog;
@@ -77,6 +78,8 @@ pub struct Transport {
     /// Peers whose address is served by a member of another cluster, with that cluster's ID.
     cluster_id_mismatches: Arc<Mutex<HashMap<u64, u64>>>,
     sending: Arc<Mutex<OutgoingSnapshots>>,
+    /// No append stream may delay the purge through this index.
+    pub(crate) overdue_purge: Arc<AtomicU64>,
     integrity: Arc<Integrity>,
     dial: Dialer,
     observer: Arc<dyn Observer>,
@@ -149,6 +152,7 @@ impl Transport {
             addresses: Addresses::default(),
             cluster_id_mismatches: Arc::default(),
             sending: Arc::default(),
+            overdue_purge: Arc::default(),
             integrity: Arc::default(),
             dial,
             observer,

@@ -1,11 +1,12 @@
 //! Passes commands, network events and ticks to Raft.
 
 use bytes::Bytes;
+use quorate_consensus::WalExcess;
 use quorate_member::takeover::TakeoverState;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
-use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY};
+use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY, Storage};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::{Event, PeerInfo};
 
@@ -68,12 +69,24 @@ impl Driver {
         let (options, log) = (self.startup.options(), self.raft.log());
         self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
         self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
-        let is_due = log.applied().saturating_sub(self.snapshot_index) >= options.snapshot_count.max(1);
+        self.flush_if_due();
+        self.follow_etcd_version().await
+    }
+
+    fn flush_if_due(&mut self) {
+        if !self.flushing.is_empty() {
+            return;
+        }
+        let (options, log, Storage { wal, store, .. }) = (self.startup.options(), self.raft.log(), &self.storage);
+        let is_due =
+            self.is_flush_due || log.applied().saturating_sub(self.snapshot_index) >= options.snapshot_count.max(1);
         let is_log_needed = self.raft.active_followers().any(|(_, progress)| progress.is_catching_up());
-        if (is_due || self.is_flush_due) && !is_log_needed && self.flushing.is_empty() {
+        let excess = WalExcess::find(wal, store, options.catchup_entries, log.applied(), is_log_needed);
+        if excess.index > log.start().index {
+            self.start_flushing(log.applied() - excess.index);
+        } else if is_due && !is_log_needed {
             self.start_flushing(options.catchup_entries);
         }
-        self.follow_etcd_version().await
     }
 
     pub(super) fn exchange_disk_states(&self) {

@@ -586,6 +586,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn purge_index_frees_whole_segments() {
+        let (wal, mut writer, entries) = open(1000, 40_000);
+        wal.append(entries, drop).await.unwrap();
+        writer.step();
+        let index = wal.purge_index(1, u64::MAX);
+        assert_eq!(wal.purge_index(1, index - 1), wal.purge_index(2, u64::MAX));
+        assert_eq!(wal.purge_index(100, u64::MAX), 0);
+        wal.purge_through(Position::new(wal.last().term, index), drop).await.unwrap();
+        writer.step();
+        assert_eq!(writer.shared.state.lock().catalog.segment_count(), 2);
+    }
+
+    #[tokio::test]
     async fn cache_limit_evicts_only_durable_entries() {
         let (wal, mut writer, entries) = open(1000, 100);
         wal.append(entries[..50].to_vec(), drop).await.unwrap();
