@@ -13,6 +13,7 @@
 pub mod bootstrap;
 mod go_flags;
 pub mod memory;
+mod memory_budget;
 mod memory_limit;
 pub mod node;
 pub mod open_files;

@@ -12,6 +12,7 @@ mod data_dir;
 mod error;
 mod feature_gate;
 pub mod flag;
+mod memory_budget;
 mod notice;
 mod resolve;
 mod resolved;

@@ -160,6 +160,7 @@ pub fn resolve(given: &FlagValues, sources: &Sources, notices: &mut Vec<Notice>)
         quota_backend_bytes,
         max_txn_ops: r.size("max-txn-ops")?,
         max_request_bytes,
+        memory_budget_bytes: super::memory_budget::read(&mut r, &sources.env)?,
         max_concurrent_streams: u32::try_from(r.uint("max-concurrent-streams")?).unwrap_or(u32::MAX),
         grpc_keepalive_interval: r.duration_or_off("grpc-keepalive-interval")?,
         grpc_keepalive_timeout: r.duration_or_off("grpc-keepalive-timeout")?,

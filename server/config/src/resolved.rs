@@ -45,6 +45,8 @@ pub struct Config {
     /// `--max-request-bytes`: maximum size of one encoded request. Default 1.5 MiB. Above 10 MiB the server logs a
     /// warning.
     pub max_request_bytes: usize,
+    /// `--memory-budget-bytes`, or else `GOMEMLIMIT`.
+    pub memory_budget_bytes: Option<usize>,
     /// `--max-concurrent-streams`: maximum number of open HTTP/2 streams per client connection. Default `u32::MAX`.
     pub max_concurrent_streams: u32,
     /// `--grpc-keepalive-interval`: idle time after which the server pings a client. Default 2 h. `None` (0) means

@@ -14,7 +14,8 @@ use quorate_wal as wal;
 
 use super::observers::WalObserver;
 use super::sockets::Sockets;
-use crate::{memory_limit, open_files, own_address, recovery};
+use crate::memory_budget::MemoryBudget;
+use crate::{open_files, own_address, recovery};
 
 pub struct Host<'a> {
     pub config: &'a Config,
@@ -31,7 +32,7 @@ impl recovery::Host for Host<'_> {
             disk: Arc::new(RealDisk { no_fsync: self.config.unsafe_no_fsync }),
             disk_full_gate: self.disk_full_gate.clone(),
             purge_delay: recovery::PURGE_DELAY,
-            ..wal::Options::default()
+            ..MemoryBudget::new(self.config).wal_options()
         }
     }
 
@@ -42,9 +43,7 @@ impl recovery::Host for Host<'_> {
             compaction_pause: self.config.compaction_sleep_interval,
             disk_full_gate: self.disk_full_gate.clone(),
             compaction_hashes: self.config.feature_gates.enabled(Gate::CompactHashCheck),
-            is_memory_free: memory_limit::is_free,
-            watch: store::watch::Options::for_memory_limit(memory_limit::bytes()),
-            ..store::Options::default()
+            ..MemoryBudget::new(self.config).store_options()
         }
     }
 

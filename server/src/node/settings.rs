@@ -15,6 +15,8 @@ use quorate_format::go_value::format_duration;
 use quorate_format::secret;
 use serde_json::{Map, Value, json};
 
+use crate::memory_budget::MemoryBudget;
+
 use super::keepalive_timeout;
 use super::security::local_address;
 
@@ -76,6 +78,7 @@ fn limits(config: &Config) -> Settings {
         ("quota-backend-bytes", quota),
         ("max-txn-ops", config.max_txn_ops.into()),
         ("max-request-bytes", config.max_request_bytes.into()),
+        ("memory-budget-bytes", MemoryBudget::new(config).bytes().into()),
         ("max-concurrent-streams", config.max_concurrent_streams.into()),
         ("grpc-keepalive-interval", duration(config.grpc_keepalive_interval.unwrap_or_default())),
         ("grpc-keepalive-timeout", duration(keepalive_timeout(config))),

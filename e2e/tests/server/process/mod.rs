@@ -3,6 +3,7 @@
 pub(crate) mod apply_memory;
 pub(crate) mod debugging;
 pub(crate) mod memory;
+mod memory_budget;
 mod runtime_io;
 pub(crate) mod systemd;
 pub(crate) mod traces;

@@ -174,6 +174,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Member, "backend-batch-limit", Int, "0", BACKEND_BATCH, "Maximum number of operations per bbolt commit. Without effect."),
     flag(Member, "max-txn-ops", Uint, "128", Used, "Maximum number of operations in a transaction."),
     flag(Member, "max-request-bytes", Uint, "1572864", Used, "Maximum size of a request in bytes."),
+    flag(Member, "memory-budget-bytes", Uint, "0", Used, "Memory for which caches and buffers are sized. 0 means GOMEMLIMIT, or else the cgroup's limit."),
     flag(Member, "max-concurrent-streams", Uint32, "4294967295", Used, "Maximum number of concurrent streams per client connection."),
     flag(Member, "grpc-keepalive-min-time", Duration, "5s", Effect::None("pings cost little, and clients may send as many as they like"), "Minimum time between client keepalive pings. Without effect: clients may ping as often as they like."),
     flag(Member, "grpc-keepalive-interval", Duration, "2h0m0s", Used, "Idle time after which the server sends a keepalive ping to a client (0 disables)."),

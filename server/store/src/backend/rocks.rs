@@ -634,7 +634,7 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     settings.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
     settings.set_write_buffer_size(match family {
         Family::Key => options.write_buffer_bytes,
-        _ => SMALL_WRITE_BUFFER_BYTES,
+        _ => SMALL_WRITE_BUFFER_BYTES.min(options.write_buffer_bytes),
     });
     settings
 }
