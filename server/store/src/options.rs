@@ -14,7 +14,7 @@ use super::watch;
 pub struct Options {
     /// Size of RocksDB's block cache in bytes, shared by all column families.
     pub cache_bytes: usize,
-    /// Size of one memtable of key rows in bytes. Up to three may exist at a time.
+    /// Size of one memtable of key rows in bytes. Up to three may exist at a time. It also limits the other memtables.
     pub write_buffer_bytes: usize,
     /// Memory that the changes of one revision may take. A larger revision is stored in parts, and only its
     /// watched events stay in memory.

@@ -27,8 +27,8 @@ pub fn config(options: &Options) -> Result<Config, StartError> {
         // busy leader with a hung store would reach the default before it can transfer its leadership.
         state_machine_channel_size: Some(64 << 10),
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: options.catchup_entries,
-        purge_batch_size: options.purge_batch,
+        // `native::purge_schedule` requests the purges.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX / 2,
         // For snapshot transfers. Appends have their own backoff, in `transport::network`.
         backoff: Some("50ms 100ms 200ms ..1s".to_owned()),

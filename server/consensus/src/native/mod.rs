@@ -5,6 +5,7 @@
 pub(crate) mod election;
 pub(crate) mod monitor;
 pub(crate) mod proposer;
+mod purge_schedule;
 pub(crate) mod read_index;
 pub(crate) mod reconfigure;
 pub(crate) mod removal;

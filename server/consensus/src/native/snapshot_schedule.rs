@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::purge_schedule::PurgeSchedule;
 use crate::adapter::Adapter;
 use crate::local::Local;
 use crate::options::Options;
@@ -51,15 +52,15 @@ impl SnapshotSchedule {
         self.last_applied = Some(applied);
         let unflushed = applied.saturating_sub(snapshot);
         let is_enough = unflushed >= self.snapshot_count && (!is_busy || unflushed >= UNFLUSHED_ENTRIES);
-        // Postpone the snapshot while a follower catches up from an earlier one. A new snapshot would purge the log
-        // entries that this follower needs next.
+        // While a follower catches up from an earlier snapshot, a new one would allow no purge.
         is_enough && !is_log_needed
     }
 }
 
-/// Starts a task that takes snapshots until Raft shuts down.
+/// Starts a task that takes snapshots and purges the log, until Raft shuts down.
 pub fn start(raft: &Arc<Adapter>, local: &Local, options: &Options) {
-    let &Options { snapshot_count, catchup_entries, .. } = options;
+    let &Options { snapshot_count, catchup_entries, purge_batch, .. } = options;
+    let mut purges = PurgeSchedule::new(catchup_entries, purge_batch);
     let (wal, store) = (local.wal.clone(), local.store.clone());
     let (mut applied, transport) = (local.applied.clone(), local.transport.clone());
     let (raft, mut schedule) = (Arc::downgrade(raft), SnapshotSchedule::new(snapshot_count));
@@ -77,14 +78,17 @@ pub fn start(raft: &Arc<Adapter>, local: &Local, options: &Options) {
             if is_due && raft.take_snapshot().await.is_err() {
                 return;
             }
-            let has_excess = excess.index > wal.purged().index;
-            if has_excess && raft.purge_through(excess.index).await.is_err() {
+            let purged = wal.purged().index;
+            if let Some(index) = purges.next(progress, excess, purged)
+                && raft.purge_through(index).await.is_err()
+            {
                 return;
             }
             transport.overdue_purge.store(excess.overdue_index.min(progress.snapshot), Ordering::Relaxed);
             drop(raft);
             // Sleep until the next entry is applied, unless a postponed snapshot or purge needs another check.
-            let is_pending = has_excess
+            let is_pending = is_due
+                || purges.is_pending(purged)
                 || progress.is_log_needed
                 || progress.applied.saturating_sub(progress.snapshot) >= snapshot_count;
             if !is_pending && applied.wait_for(|at| at.index > progress.applied).await.is_err() {

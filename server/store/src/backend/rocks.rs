@@ -28,7 +28,7 @@ use crate::integrity::corruption::CorruptionTracker;
 use crate::options::Options;
 use crate::state::meta;
 
-/// Size of a memtable of the column families other than [`Family::Key`]. They contain little data, but the applied
+/// Maximum memtable size of the column families other than [`Family::Key`]. They have little data, but the applied
 /// position is written with every batch, and a full memtable causes a flush of all column families. This size is enough
 /// for about 80,000 batches. The memory is allocated only as the memtable fills.
 const SMALL_WRITE_BUFFER_BYTES: usize = 16 << 20;
