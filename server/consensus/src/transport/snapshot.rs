@@ -55,9 +55,9 @@ pub async fn send(
         source: snapshot.snapshot.source(),
         hears_of_installing: true,
     };
-    // The follower will need the log entries after this snapshot, so this guard blocks log purging during the transfer
-    // and for a while after it. A failed transfer unblocks purging immediately, so that an offline member can't block
-    // it forever. The retry sends a newer snapshot anyway.
+    // The follower will need the log entries after this snapshot, so this guard delays purges during the transfer and
+    // for a while after it, unless they are overdue. A failed transfer ends the delay, because the member may be
+    // offline. The retry sends a newer snapshot anyway.
     let sending = transport.sending_snapshot();
     let (started, bytes) = (Instant::now(), files.iter().map(|file| file.size).sum::<u64>());
     let (from, to, size) = (format!("{:x}", transport.own_id()), format!("{target:x}"), format_size(bytes));
