@@ -17,7 +17,7 @@ pub struct Timing {
     /// proposals for this long after a quorum's acknowledgement. It expires just before followers campaign, or they
     /// would get no votes.
     pub lease: Duration,
-    /// Timeout of a request on a new connection. Equals etcd's peer dial timeout.
+    /// Timeout for a probe's connection, and for its response. Equals etcd's peer dial timeout.
     pub fetch: Duration,
     /// How long an unresponsive peer keeps its connections and counts as active, since it may only be waiting for its
     /// disk.

@@ -16,6 +16,8 @@ use super::{BootstrapInfo, Error, Obstacle, PeerProtocols};
 /// How long to retry. Peers may be electing a leader, restarting, lagging or finalizing a takeover, but a wrong
 /// `--initial-cluster` should fail soon.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// etcd's timeout for fetching the member list. The first attempt has a shorter one, because it waits for all peers.
+const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
 /// Fetches this member's ID from the running cluster. `list` (`--initial-cluster`) must have the same peer URLs as the
@@ -29,9 +31,11 @@ pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Bootstra
         named.iter().filter(|(name, _)| **name != config.name).flat_map(|(_, urls)| urls.clone()).collect();
     let deadline = Instant::now() + JOIN_TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
+    let mut peers = PeerHttpClient::new(config, dial);
     loop {
         let pause = backoff.next_delay();
-        match try_join(list, PeerHttpClient::new(config, dial), &named, &own_urls, &others).await {
+        match try_join(list, peers, &named, &own_urls, &others).await {
+            Err(Error::NoPeerResponds(_)) if peers.timeout < SLOW_PEER_TIMEOUT => peers.timeout = SLOW_PEER_TIMEOUT,
             Err(
                 error @ (Error::NoPeerResponds(_)
                 | Error::ListDiffers { .. }
@@ -93,17 +97,7 @@ async fn own_id(
     let mut own = None;
     for member in members {
         let urls: Vec<Url> = member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-        let mut is_listed = false;
-        for listed in named.values() {
-            if same_hosts(&urls, listed).await.is_ok() {
-                is_listed = true;
-                if listed == own_urls {
-                    own = Some(member);
-                }
-                break;
-            }
-        }
-        if !is_listed {
+        let Some(listed) = find_listed(named, &urls).await else {
             return Err(Error::ListDiffers {
                 list: list(),
                 reason: format!(
@@ -111,6 +105,9 @@ async fn own_id(
                     member.id, member.peer_urls
                 ),
             });
+        };
+        if listed == own_urls {
+            own = Some(member);
         }
     }
     match own {
@@ -124,4 +121,16 @@ async fn own_id(
                 .to_owned(),
         }),
     }
+}
+
+/// Returns the entry of `named` with the same addresses as `urls`. An entry with the same host names needs no lookup.
+async fn find_listed<'a>(named: &'a BTreeMap<String, Vec<Url>>, urls: &[Url]) -> Option<&'a [Url]> {
+    let (equal, others): (Vec<_>, Vec<_>) =
+        named.values().partition(|listed| urls.iter().all(|url| listed.contains(url)));
+    for listed in equal.into_iter().chain(others) {
+        if same_hosts(urls, listed).await.is_ok() {
+            return Some(listed);
+        }
+    }
+    None
 }

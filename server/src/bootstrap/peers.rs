@@ -15,7 +15,7 @@ use serde::Deserialize;
 #[derive(Clone, Copy)]
 pub struct PeerHttpClient<'a> {
     pub dial: &'a Dialer,
-    /// Timeout per request.
+    /// Timeout for each connection, and for each response.
     pub timeout: Duration,
 }
 

@@ -29,6 +29,12 @@ async fn restarted_member_serves_while_dns_is_slow() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn member_joins_while_dns_is_slow() {
+    assert_served("tls short-timeouts dns-slow replace-leader").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn restarted_member_serves_while_its_dns_record_is_stale() {
     assert_served("dns-stale restart-follower").await;
 }

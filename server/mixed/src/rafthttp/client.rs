@@ -103,7 +103,8 @@ impl Client {
 
     /// Fails unless the peer responds to a probe in time. Leaves `connection` ready for the next request.
     pub async fn check_serving(&self, connection: &mut Connection) -> Result<(), Error> {
-        match timeout(self.local.options.timing.fetch, self.exchange(connection, probe())).await? {
+        // etcd first looks up our SANs, one at a time.
+        match timeout(self.local.options.timing.inactivity, self.exchange(connection, probe())).await? {
             Ok((_, true)) => return Ok(()),
             // A proxy may close each connection after one response, or forward no probes.
             Ok((_, false)) | Err(Error::Native | Error::Status { .. }) => {}

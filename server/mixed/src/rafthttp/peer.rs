@@ -243,7 +243,7 @@ impl Peer {
         // of those would replace its stream, and lose the messages that it writes there.
         self.client.check_serving(connection).await?;
         let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
-        let response = timeout(timing.fetch, self.client.send(connection, request)).await??;
+        let response = timeout(timing.inactivity, self.client.send(connection, request)).await??;
         self.set_server(self.local.identify(response.headers())?);
         let state = (self.clone(), response.into_body().into_data_stream());
         let chunks = futures::stream::unfold(state, move |(peer, mut body)| async move {
