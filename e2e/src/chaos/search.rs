@@ -119,11 +119,18 @@ impl<'a> Search<'a> {
             }
             return self.state.lock().suspects.insert(0, finding);
         }
+        let mut last_run = finding.trial.clone();
         finding.trial = reduce(finding.trial.clone(), symptom, |smaller| {
             let differences = self.has_time().then(|| self.differences(smaller)).flatten();
-            let repeated = differences.filter(|differences| differences.contains_key(&symptom));
-            repeated.map(|differences| finding.keep_repeated(differences)).is_some()
+            let Some(repeated) = differences.filter(|differences| differences.contains_key(&symptom)) else {
+                return false;
+            };
+            finding.keep_repeated(repeated);
+            last_run = smaller.clone();
+            true
         });
+        // Implied words are removed without a run. If the target exists, it has logs of the same trial.
+        let _ = std::fs::rename(self.sides.logs(&last_run), self.sides.logs(&finding.trial));
         self.log(&self.describe(&finding));
         self.state.lock().findings.push(finding);
     }
