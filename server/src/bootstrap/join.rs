@@ -16,8 +16,6 @@ use super::{BootstrapInfo, Error, Obstacle, PeerProtocols};
 /// How long to retry. Peers may be electing a leader, restarting, lagging or finalizing a takeover, but a wrong
 /// `--initial-cluster` should fail soon.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// etcd's timeout for fetching the member list. The first attempt has a shorter one, because it waits for all peers.
-const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
 /// Fetches this member's ID from the running cluster. `list` (`--initial-cluster`) must have the same peer URLs as the
@@ -31,11 +29,9 @@ pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Bootstra
         named.iter().filter(|(name, _)| **name != config.name).flat_map(|(_, urls)| urls.clone()).collect();
     let deadline = Instant::now() + JOIN_TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
-    let mut peers = PeerHttpClient::new(config, dial);
     loop {
         let pause = backoff.next_delay();
-        match try_join(list, peers, &named, &own_urls, &others).await {
-            Err(Error::NoPeerResponds(_)) if peers.timeout < SLOW_PEER_TIMEOUT => peers.timeout = SLOW_PEER_TIMEOUT,
+        match try_join(list, PeerHttpClient::new(config, dial), &named, &own_urls, &others).await {
             Err(
                 error @ (Error::NoPeerResponds(_)
                 | Error::ListDiffers { .. }

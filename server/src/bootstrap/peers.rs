@@ -15,7 +15,7 @@ use serde::Deserialize;
 #[derive(Clone, Copy)]
 pub struct PeerHttpClient<'a> {
     pub dial: &'a Dialer,
-    /// Timeout for each connection, and for each response.
+    /// Timeout for [`fetch::get`].
     pub timeout: Duration,
 }
 

@@ -90,10 +90,12 @@ impl PeerProtocols {
 
 /// Returns `None` if the peer doesn't respond, or hasn't started Raft.
 async fn protocol(peers: PeerHttpClient<'_>, url: &Url) -> Option<Protocol> {
-    if get_json(peers, url, "/raft/probing").await?.get("OK").is_none() {
+    // Concurrent, because each connection may wait for DNS.
+    let (probing, version) = tokio::join!(get_json(peers, url, "/raft/probing"), get_json(peers, url, "/version"));
+    if probing?.get("OK").is_none() {
         return Some(Protocol::Native);
     }
-    let version = get_json(peers, url, "/version").await?["etcdserver"].as_str()?.to_owned();
+    let version = version?["etcdserver"].as_str()?.to_owned();
     Some(Protocol::Rafthttp { version })
 }
 

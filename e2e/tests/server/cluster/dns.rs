@@ -80,16 +80,18 @@ async fn restarting_member_looks_up_peers_together_with_own_name() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn member_rejoins_while_etcd_looks_up_its_sans_one_at_a_time() {
+async fn member_is_swapped_while_etcd_looks_up_its_sans_one_at_a_time() {
     let mut cluster = deploy("etcd-leader tls").await;
+    // Only etcd is left to respond.
     cluster.stop(1).await.unwrap();
-    let names = [0, 2, 1].map(|at| format!("m{at}.example.test")).into();
-    cluster.ca.sign("peer-m1", &CertSpec { names, ..CertSpec::local("peer") }).unwrap();
-    cluster.name_server.set_latency(Some(Duration::from_millis(900)));
-    cluster.start(1).unwrap();
-    let member = &mut cluster.machines.member_mut(1).unwrap().process;
+    let names =
+        ["m0.example.test", "m1.example.test", "alias.example.test", "m2.example.test"].map(String::from).into();
+    cluster.ca.sign("peer-m2", &CertSpec { names, ..CertSpec::local("peer") }).unwrap();
+    cluster.name_server.set_latency(Some(Duration::from_millis(600)));
+    cluster.swap(2).await.unwrap();
+    let member = &mut cluster.machines.member_mut(2).unwrap().process;
     member.wait_for_log("ready to serve client requests").await.unwrap();
-    cluster.wait_until_healthy(1).await.unwrap();
+    cluster.wait_until_healthy(2).await.unwrap();
 }
 
 async fn wait_for_concurrent_lookups(cluster: &Cluster, count: usize) {
