@@ -22,7 +22,7 @@ impl MemoryBudget {
     }
 
     pub fn store_options(self) -> store::Options {
-        // Only the hard limit refuses requests. As in etcd, a large response may exceed `GOMEMLIMIT`.
+        // Only the hard limit refuses requests. As in etcd, a large watch response may exceed `GOMEMLIMIT`.
         let watch = store::watch::Options::for_memory_limit(memory_limit::bytes());
         let default = store::Options::default();
         store::Options {
@@ -32,6 +32,10 @@ impl MemoryBudget {
             watch: store::watch::Options { ring_bytes: watch.ring_bytes.min(self.0 / 16), ..watch },
             ..default
         }
+    }
+
+    pub fn response_pool_bytes(self) -> usize {
+        self.0 / 8
     }
 
     pub fn wal_options(self) -> wal::Options {

@@ -126,6 +126,7 @@ pub fn no_space() -> Status {
 pub fn store(error: store::Error) -> Status {
     match error {
         store::Error::Rejected(reason) => refusal(reason),
+        store::Error::MessageTooLarge(_) => Status::resource_exhausted(error.to_string()),
         store::Error::NoMemory => {
             tracing::warn!(%error, "refusing a read");
             Status::resource_exhausted(format!("etcdserver: {error}"))

@@ -16,6 +16,7 @@ use quorate_member::identity::Identity;
 use quorate_store::Store;
 use quorate_tls::net::dial::Dialer;
 
+use crate::memory_budget::MemoryBudget;
 use crate::recovery;
 
 pub fn raft_options(
@@ -58,7 +59,7 @@ pub fn client_member(
     hook: client::Hook,
 ) -> Result<client::Member, auth::Error> {
     let authenticator = Authenticator::new(&auth::Settings::from_config(config))?;
-    let limits = client::Limits::from_config(config);
+    let limits = client::Limits::new(config, MemoryBudget::new(config).response_pool_bytes());
     Ok(client::Member::new(raft.clone(), store.clone(), authenticator, limits, hook))
 }
 

@@ -16,6 +16,9 @@ pub enum Error {
     /// A read was given up. Applying an entry never fails this way.
     #[error("not enough memory for the response; read fewer keys at a time, or raise the member's memory limit")]
     NoMemory,
+    /// A response would have at least this size.
+    #[error("grpc: trying to send message larger than max ({0} vs. {max})", max = crate::MAX_MESSAGE_BYTES)]
+    MessageTooLarge(usize),
     /// RocksDB failed. After a failed write, the process must stop, because the state in memory is newer than the
     /// stored rows.
     #[error("database operation failed")]
@@ -58,6 +61,7 @@ impl Error {
             | Self::File { .. }
             | Self::OutOfOrder { .. }
             | Self::NoMemory
+            | Self::MessageTooLarge(_)
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
             | Self::Dir(_) => false,
@@ -73,6 +77,7 @@ impl Error {
             | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
             | Self::NoMemory
+            | Self::MessageTooLarge(_)
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
             | Self::Dir(_) => false,
@@ -90,6 +95,7 @@ impl Error {
             | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
             | Self::NoMemory
+            | Self::MessageTooLarge(_)
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
             | Self::Dir(_) => false,

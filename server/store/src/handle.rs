@@ -21,6 +21,7 @@ use super::integrity::checksums::{Checksum, Checksums};
 use super::integrity::corruption::CorruptionTracker;
 use super::kv::compactor::Compactor;
 use super::kv::hash::HashKv;
+use super::kv::read::streamed::{self, Streamed};
 use super::lease::{LeaseKeys, LeaseView};
 use super::observer::Observer;
 use super::options::Options;
@@ -97,9 +98,10 @@ impl Store {
         Some(response)
     }
 
-    /// Fails if a read has no memory to convert its response, which takes `bytes`.
-    pub fn check_read_memory(&self, bytes: usize) -> Result<(), Error> {
-        kv::ReadMemory::new(self.shared.options.is_memory_free).reserve(bytes)
+    /// Like [`Store::range`], but leaves the pairs in a snapshot, unless it returns only keys or sorts by value.
+    pub fn stream_range(&self, request: &pb::RangeRequest) -> Result<Streamed<pb::RangeResponse>, Error> {
+        self.shared.notify(|observer| observer.on_ranges(1));
+        streamed::range(&self.shared, request)
     }
 
     /// Sets the observer to which the store reports its work. Only the first call has an effect.
@@ -112,6 +114,13 @@ impl Store {
         let response = kv::read_txn(&self.shared, request)?;
         self.shared.notify(|observer| observer.on_ranges(count_ranges(&response)));
         Ok(response)
+    }
+
+    /// Like [`Store::read_txn`], with each range as in [`Store::stream_range`].
+    pub fn stream_txn(&self, request: &pb::TxnRequest) -> Result<Streamed<pb::TxnResponse>, Error> {
+        let (response, stored) = kv::stream_txn(&self.shared, request)?;
+        self.shared.notify(|observer| observer.on_ranges(count_ranges(&response)));
+        Ok((response, stored))
     }
 
     /// Returns the revision of the last write. An empty store is at revision 1.

@@ -43,6 +43,8 @@ pub use integrity::checksums::Checksum;
 pub use integrity::corruption::CorruptionTracker;
 pub use integrity::scrub::Scrub;
 pub use kv::hash::HashKv;
+pub use kv::read::size::ReadSize;
+pub use kv::read::streamed::{MAX_MESSAGE_BYTES, PAGE_BYTES, StoredPairs, Streamed, page_len};
 pub use lease::{LeaseKeys, LeaseView};
 pub use observer::{Observer, OpCounts};
 pub use options::Options;

@@ -16,6 +16,7 @@ use tonic::Status;
 use super::auth::{Authenticator, Credentials};
 use super::hook::Hook;
 use super::kv::guard;
+use super::kv::large::ResponseMemory;
 use super::kv::quota::{self, NoSpace};
 use super::kv::read_limiter::ReadLimiter;
 use crate::listener::Remote;
@@ -35,6 +36,8 @@ struct Inner {
     long_reads: ReadLimiter,
     short_reads: ReadLimiter,
     state_reads: ReadLimiter,
+    streamed_reads: ReadLimiter,
+    response_memory: ResponseMemory,
     hook: Hook,
     diverts: watch::Sender<bool>,
 }
@@ -47,6 +50,8 @@ pub struct Limits {
     pub max_request_bytes: usize,
     /// Size of the database in bytes at which the NOSPACE alarm is raised; `None` for no limit.
     pub quota_bytes: Option<u64>,
+    /// Size of each pool of [`ResponseMemory`].
+    pub response_pool_bytes: usize,
     /// Minimum lease TTL in seconds. Shorter TTLs are raised to it.
     pub min_lease_ttl_s: i64,
     /// Reads with a higher end-to-end latency are logged.
@@ -56,13 +61,14 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn from_config(config: &Config) -> Self {
+    pub fn new(config: &Config, response_pool_bytes: usize) -> Self {
         // A TTL below 1.5 election timeouts could expire before a new leader takes over.
         let min_lease_ttl_s = (config.election_timeout.as_secs_f64() * 1.5).ceil() as i64;
         Self {
             max_txn_ops: config.max_txn_ops,
             max_request_bytes: config.max_request_bytes,
             quota_bytes: config.quota_backend_bytes,
+            response_pool_bytes,
             min_lease_ttl_s,
             slow_read: config.warning_apply_duration,
             slow_call: config.warning_unary_request_duration,
@@ -88,6 +94,8 @@ impl Member {
             long_reads,
             short_reads,
             state_reads,
+            streamed_reads: ReadLimiter::long(),
+            response_memory: ResponseMemory::new(limits.response_pool_bytes),
             hook,
             diverts,
         }))
@@ -128,6 +136,15 @@ impl Member {
 
     pub fn long_reads(&self) -> &ReadLimiter {
         &self.0.long_reads
+    }
+
+    /// Separate from the long reads, so that a buffered read doesn't queue behind the pages of large lists.
+    pub fn streamed_reads(&self) -> &ReadLimiter {
+        &self.0.streamed_reads
+    }
+
+    pub fn response_memory(&self) -> &ResponseMemory {
+        &self.0.response_memory
     }
 
     /// Whether clients are sent to other members, because the disk is full.

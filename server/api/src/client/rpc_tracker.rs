@@ -58,7 +58,7 @@ impl RpcTracker {
         let bytes = &self.metrics.network.client_grpc_sent_bytes;
         // The JSON gateway reads a large message from the extension, and not from the body.
         if let Some(message) = response.extensions().get::<LargeMessage>() {
-            bytes.inc_by(message.bytes() as u64);
+            bytes.inc_by(message.bytes as u64);
         }
         let counter = MessageCounter::new(bytes, self.stream().map(|rpc| &rpc.msg_sent));
         // A failed call has its status in the headers. A stream that has started has its status in the trailers.

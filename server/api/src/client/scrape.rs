@@ -26,6 +26,14 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         set_counter(&metrics.server.proposals_failed, member.raft().failed_proposals());
         metrics.server.quota_backend_bytes.set(member.limits().quota_bytes.map_or(0, saturating_i64));
 
+        let memory = member.response_memory().usage();
+        metrics.server.response_pool_bytes.set(memory.pool_bytes as i64);
+        metrics.server.buffered_response_bytes.set(memory.buffered_bytes as i64);
+        metrics.server.streamed_response_bytes.set(memory.streamed_bytes as i64);
+        metrics.server.waiting_reads.set(memory.waiting_reads as i64);
+        set_counter(&metrics.server.streamed_reads, memory.queued_reads);
+        set_counter(&metrics.server.stalled_responses, memory.stalled_responses);
+
         let members: Vec<u64> = status.members.iter().map(|member| member.id).collect();
         metrics.peers.set_known(local_id, &members);
         metrics.takeover.set(&member.raft().engine().takeover_status(member.raft()));

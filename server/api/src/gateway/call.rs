@@ -79,8 +79,8 @@ impl Call {
         let message = deadline.enforce(responses.next()).await?.ok_or_else(missing)?;
         // An error in the trailers fails the call, even after a response message.
         deadline.enforce(responses.next()).await?;
-        let message = message.with_large(extensions.remove());
-        Ok(CallResponse { metadata, body: ResponseBody::Message(JsonBody::serialize(message).await?) })
+        let json = JsonBody::serialize(message, extensions.remove()).await?;
+        Ok(CallResponse { metadata, body: ResponseBody::Message(json) })
     }
 
     /// Reads the single request of a unary or server-streaming RPC. An empty body is an empty message. Anything after

@@ -9,46 +9,27 @@ use tonic::body::Body;
 use tonic::codec::EncodeBuf;
 use tonic::{Code, Status};
 
-use crate::client::{GRPC_HEADER_BYTES, LargeMessage};
+use crate::client::GRPC_HEADER_BYTES;
 
 /// Response message that hasn't been decoded yet.
 #[derive(Clone)]
 pub struct Encoded {
-    descriptor: MessageDescriptor,
-    message: Message,
-}
-
-#[derive(Clone)]
-enum Message {
-    Buffered(Bytes),
-    Large(LargeMessage),
+    pub descriptor: MessageDescriptor,
+    message: Bytes,
 }
 
 impl Encoded {
     pub fn new(descriptor: MessageDescriptor, message: Bytes) -> Self {
-        Self { descriptor, message: Message::Buffered(message) }
-    }
-
-    /// Replaces the message with `large`, if present. In-process services return a large message in the response
-    /// extensions, with an empty placeholder as the body.
-    pub fn with_large(self, large: Option<LargeMessage>) -> Self {
-        Self { message: large.map_or(self.message, Message::Large), ..self }
+        Self { descriptor, message }
     }
 
     pub fn bytes(&self) -> usize {
-        match &self.message {
-            Message::Buffered(message) => message.len(),
-            Message::Large(message) => message.bytes(),
-        }
+        self.message.len()
     }
 
     /// Decodes the message. Its `bytes` fields share memory with the encoded form.
     pub fn decode(self) -> Result<DynamicMessage, Status> {
-        let decoded = match self.message {
-            Message::Buffered(message) => DynamicMessage::decode(self.descriptor, message),
-            Message::Large(message) => DynamicMessage::decode(self.descriptor, message.into_reader()),
-        };
-        decoded.map_err(|error| Status::internal(error.to_string()))
+        DynamicMessage::decode(self.descriptor, self.message).map_err(|error| Status::internal(error.to_string()))
     }
 }
 

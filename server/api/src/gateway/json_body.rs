@@ -1,137 +1,143 @@
-//! Serializes responses to JSON. Small ones are serialized inline. A large one gets its own thread, and is streamed to
-//! the client as it is produced.
-
-use std::io::{self, Write};
-use std::pin::Pin;
+//! Serializes responses to JSON. The pairs of a large response are serialized page by page, as the client reads them.
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
-use prost_reflect::DynamicMessage;
+use prost_reflect::MessageDescriptor;
 use quorate_machine::background::{self, YieldTimer};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use quorate_proto::EncodedKeyValue;
 use tonic::Status;
 
 use super::codec::Encoded;
-use super::json;
+use super::json::AsJson;
 use super::responses::{self, Line};
-use crate::coop;
+use crate::client::kv::large::{Frames, LargeMessage, PLACEHOLDER, Section, Sections, Writer};
 
 /// Largest message that is converted inline on the async runtime. This takes about a millisecond.
 pub const MAX_INLINE_BYTES: usize = 128 << 10;
-const CHUNK_BYTES: usize = 64 << 10;
-/// Estimated upper bound on the ratio of JSON size to protobuf size. Small key-value pairs expand most, because of
-/// field names and decimal numbers.
-const MAX_EXPANSION: usize = 16;
-
-pub type ChunkStream = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
 /// A message serialized as JSON.
 pub enum JsonBody {
     Buffered(Bytes),
-    Chunked(ChunkStream),
+    Chunked(Frames),
 }
 
 impl JsonBody {
-    pub async fn serialize(message: Encoded) -> Result<Self, Status> {
-        if message.bytes() <= MAX_INLINE_BYTES {
-            return responses::message(&message.decode()?).map(Self::Buffered);
-        }
-        // Size the channel for the whole output, so that a slow client never blocks the thread.
-        let bytes = message.bytes();
-        let (sender, mut chunks) = mpsc::channel(1 + bytes * MAX_EXPANSION / CHUNK_BYTES);
-        let write = move || {
-            let mut writer = Writer { buffer: Vec::new(), sender: sender.clone(), slices: YieldTimer::start() };
-            if let Err(status) = message.decode().and_then(|message| writer.write_message(&message)) {
-                // Ignore the error: the client may have disconnected.
-                let _ = sender.blocking_send(Err(status));
-            }
-        };
-        background::start("json", write).await.map_err(|error| Status::internal(error.to_string()))?;
-        let first = chunks.recv().await.transpose()?;
-        let rest = coop::with_yields(ReceiverStream::new(chunks), CHUNK_BYTES);
-        Ok(Self::Chunked(stream::iter(first.map(Ok)).chain(rest).boxed()))
-    }
-
-    pub async fn into_bytes(self) -> Result<Bytes, Status> {
-        match self {
-            Self::Buffered(text) => Ok(text),
-            Self::Chunked(chunks) => Ok(chunks.try_collect::<Vec<_>>().await?.concat().into()),
-        }
+    pub async fn serialize(message: Encoded, large: Option<LargeMessage>) -> Result<Self, Status> {
+        let descriptor = message.descriptor.clone();
+        let text = convert(message.bytes(), || responses::message(&message.decode()?)).await?;
+        let Some((sections, recipient)) = large.and_then(LargeMessage::take) else { return Ok(Self::Buffered(text)) };
+        let pair_type = descriptor.parent_pool().get_message_by_name("mvccpb.KeyValue");
+        let pair_type = pair_type.ok_or_else(|| Status::internal("mvccpb.KeyValue has no descriptor"))?;
+        Ok(Self::Chunked(recipient.send(|writer| write_with_pairs(text, sections, pair_type, writer))))
     }
 }
 
 /// Serializes one message of a streaming response as a JSON line.
 pub async fn line(message: Encoded) -> Line {
-    let bytes = message.bytes();
-    let write = move || message.decode().map_or_else(|status| Line::error(&status), |message| Line::result(&message));
-    if bytes <= MAX_INLINE_BYTES {
-        return write();
-    }
-    background::run("json", write).await.unwrap_or_else(|error| Line::error(&Status::internal(error.to_string())))
+    convert(message.bytes(), || Ok(Line::result(&message.decode()?)))
+        .await
+        .unwrap_or_else(|status| Line::error(&status))
 }
 
-struct Writer {
-    buffer: Vec<u8>,
-    sender: mpsc::Sender<Result<Bytes, Status>>,
-    slices: YieldTimer,
+async fn convert<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    if bytes <= MAX_INLINE_BYTES { work() } else { in_background(work).await }
 }
 
-impl Writer {
-    fn write_message(&mut self, message: &DynamicMessage) -> Result<(), Status> {
-        let written = serde_json::to_writer(&mut *self, &json::AsJson(message)).map_err(io::Error::from);
-        written.and_then(|()| self.flush()).map_err(|error| responses::serialize_error(&error))
-    }
+async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    background::run("json", work).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-impl Write for Writer {
-    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        self.buffer.extend_from_slice(text);
-        if self.buffer.len() >= CHUNK_BYTES {
-            self.flush()?;
+/// Replaces each placeholder in `text` by its pairs. Without pairs, a KV response has no text from users.
+async fn write_with_pairs(
+    text: Bytes,
+    sections: Sections,
+    pair_type: MessageDescriptor,
+    mut writer: Writer,
+) -> Result<(), Status> {
+    let placeholder = serialize_pairs(&pair_type, vec![Bytes::from_static(PLACEHOLDER).into()])?;
+    let (text, placeholder) = (String::from_utf8_lossy(&text), String::from_utf8_lossy(&placeholder));
+    let mut around = text.split(&*placeholder).map(str::as_bytes).collect::<Vec<_>>().into_iter();
+    for section in sections {
+        let Section::Pairs(_, mut pairs) = section else { continue };
+        let mut before = around.next().unwrap_or_default();
+        while let Some(page) = writer.next_page(&mut pairs).await? {
+            writer.write(std::mem::replace(&mut before, b",")).await?;
+            let pair_type = pair_type.clone();
+            let json = in_background(move || serialize_pairs(&pair_type, page)).await?;
+            writer.write(&json).await?;
         }
-        Ok(text.len())
     }
+    writer.write(around.next().unwrap_or_default()).await?;
+    writer.flush().await
+}
 
-    fn flush(&mut self) -> io::Result<()> {
-        self.slices.maybe_yield();
-        let chunk = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
-        self.sender.blocking_send(Ok(chunk.into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+fn serialize_pairs(pair_type: &MessageDescriptor, pairs: Vec<EncodedKeyValue>) -> Result<Vec<u8>, Status> {
+    let (mut json, mut timer) = (Vec::new(), YieldTimer::start());
+    for pair in pairs {
+        if !json.is_empty() {
+            json.push(b',');
+        }
+        let pair = Encoded::new(pair_type.clone(), pair.into_bytes()).decode()?;
+        serde_json::to_writer(&mut json, &AsJson(&pair)).map_err(|error| responses::serialize_error(&error))?;
+        timer.maybe_yield();
     }
+    Ok(json)
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::TryStreamExt;
     use prost::Message;
     use prost_reflect::DescriptorPool;
-    use quorate_proto::etcdserverpb::RangeResponse;
     use quorate_proto::mvccpb::KeyValue;
+    use quorate_proto::served::etcdserverpb::{self as pb, response_op::Response as Op};
 
     use super::*;
+    use crate::client::kv::large::{self, Recipient, Reply};
 
-    fn range(response: Vec<u8>) -> Encoded {
+    fn encoded(response: Vec<u8>) -> Encoded {
         let pool = DescriptorPool::decode(quorate_proto::DESCRIPTORS).unwrap();
-        Encoded::new(pool.get_message_by_name("etcdserverpb.RangeResponse").unwrap(), response.into())
+        Encoded::new(pool.get_message_by_name("etcdserverpb.TxnResponse").unwrap(), response.into())
+    }
+
+    fn txn(operations: impl IntoIterator<Item = Op>) -> pb::TxnResponse {
+        let responses = operations.into_iter().map(|response| pb::ResponseOp { response: Some(response) }).collect();
+        pb::TxnResponse { header: None, succeeded: true, responses }
     }
 
     #[tokio::test]
     async fn large_message_is_chunked_without_changing_json() {
-        for (pairs, value_bytes) in [(10_000, 10), (1, 1 << 20), (1, 10)] {
-            let pair = KeyValue { key: "key".into(), value: vec![b'v'; value_bytes].into(), ..Default::default() };
-            let response = RangeResponse { kvs: vec![pair; pairs], count: pairs as i64, ..Default::default() };
-            let message = range(response.encode_to_vec());
-            let expected = responses::message(&message.clone().decode().unwrap()).unwrap();
-            let is_large = message.bytes() > MAX_INLINE_BYTES;
-            let text = JsonBody::serialize(message).await.unwrap();
-            assert_eq!(matches!(text, JsonBody::Chunked(_)), is_large);
-            assert!(text.into_bytes().await.unwrap() == expected, "{pairs} pairs of {value_bytes} bytes");
+        // The last pair equals the placeholder.
+        for (pairs, value_bytes) in [(10_000, 10), (1, 1 << 20), (1, 0)] {
+            let pair = KeyValue { key: "?".into(), value: vec![b'v'; value_bytes].into(), ..Default::default() };
+            let pair = EncodedKeyValue::from(&pair);
+            let range = |kvs| Op::ResponseRange(pb::RangeResponse { kvs, count: 7, ..Default::default() });
+            let response = txn([
+                range(Vec::new()),
+                Op::ResponseTxn(txn([range(vec![pair.clone(); pairs])])),
+                Op::ResponsePut(pb::PutResponse { header: None, prev_kv: Some(pair.clone()) }),
+                Op::ResponseDeleteRange(pb::DeleteRangeResponse { header: None, deleted: 2, prev_kvs: vec![pair; 2] }),
+            ]);
+            let expected = responses::message(&encoded(response.encode_to_vec()).decode().unwrap()).unwrap();
+            let (_, message, mut extensions) =
+                large::respond(Reply::from(response), Recipient::for_test()).await.unwrap().into_parts();
+            let json = JsonBody::serialize(encoded(message.encode_to_vec()), extensions.remove()).await;
+            let Ok(JsonBody::Chunked(chunks)) = json else { panic!("not chunked") };
+            assert!(
+                chunks.try_collect::<Vec<_>>().await.unwrap().concat() == expected,
+                "{pairs} pairs of {value_bytes} bytes"
+            );
         }
     }
 
     #[tokio::test]
     async fn invalid_protobuf_fails_at_any_size() {
         for bytes in [10, 1 << 20] {
-            assert!(JsonBody::serialize(range(vec![0xff; bytes])).await.is_err());
+            assert!(JsonBody::serialize(encoded(vec![0xff; bytes]), None).await.is_err());
         }
     }
 }

@@ -26,6 +26,7 @@ use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
 use tokio_util::sync::CancellationToken;
 
 use super::call::ResponseBody;
+use super::json_body::JsonBody;
 use super::objects::Chunks;
 use super::responses;
 use super::service::Gateway;
@@ -195,9 +196,16 @@ async fn receive(mut incoming: SplitStream<Socket>, to: mpsc::Sender<Bytes>) -> 
 
 async fn send(outgoing: &mut SplitSink<Socket, Message>, body: ResponseBody) -> Result<(), tungstenite::Error> {
     match body {
-        ResponseBody::Message(message) => {
-            let message = message.into_bytes().await.unwrap_or_else(|status| responses::error_body(&status));
-            send_text(outgoing, message).await
+        ResponseBody::Message(JsonBody::Buffered(message)) => send_text(outgoing, message).await,
+        ResponseBody::Message(JsonBody::Chunked(mut chunks)) => {
+            let mut kind = Data::Text;
+            while let Some(chunk) = chunks.next().await {
+                // An error closes the connection within the message.
+                let chunk = chunk.map_err(std::io::Error::other)?;
+                outgoing.send(Message::Frame(Frame::message(chunk, OpCode::Data(kind), false))).await?;
+                kind = Data::Continue;
+            }
+            outgoing.send(Message::Frame(Frame::message(Bytes::new(), OpCode::Data(kind), true))).await
         }
         ResponseBody::Lines(mut lines) => {
             while let Some(line) = lines.next().await {

@@ -114,7 +114,7 @@ pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 pub type SizeCheck<'a> = dyn Fn(usize) -> Result<(), Error> + 'a;
 
 /// Read access to the backend's key-value pairs, by column family.
-pub trait View {
+pub trait View: Send + Sync {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
     /// Returns the rows of [`Family::Key`] with these keys, in the same order. `None` stands for a missing row.
@@ -152,7 +152,7 @@ pub(crate) fn try_scan<E: From<Error>>(
 }
 
 /// Storage for rows. Reads through [`View`] see the latest writes.
-pub trait Backend: View + Send + Sync {
+pub trait Backend: View {
     /// Returns a view of the current rows. Later writes don't change it.
     fn snapshot(&self) -> Box<dyn View + '_>;
 

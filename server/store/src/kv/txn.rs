@@ -1,10 +1,13 @@
 //! Branch selection for all transactions, and execution of read-only ones.
 
 use std::slice;
+use std::sync::Arc;
 
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 
-use super::{ReadSource, check_revision, compare, pinned, range_response};
+use super::read::pinned;
+use super::read::streamed::{self, Streamed};
+use super::{ReadSource, check_revision, compare, range_response};
 use crate::{
     apply::header,
     error::{Error, RequestError},
@@ -60,14 +63,29 @@ fn nested(ops: &[pb::RequestOp]) -> impl Iterator<Item = &pb::TxnRequest> {
 }
 
 /// Executes a read-only transaction at a single revision.
-pub(crate) fn read_txn(shared: &Shared, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
+pub(crate) fn read_txn(shared: &Arc<Shared>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
+    pinned::read(shared, |source| respond(source, request, &mut |range| range_response(source, range)))
+}
+
+/// Like [`read_txn`], but leaves the pairs in a snapshot.
+pub(crate) fn stream_txn(shared: &Arc<Shared>, request: &pb::TxnRequest) -> Result<Streamed<pb::TxnResponse>, Error> {
     pinned::read(shared, |source| {
-        let path = txn_path(source, request)?;
-        check(source, request, &mut path.iter())?;
-        let mut response = execute(source, request, &mut path.iter())?;
-        response.header = header(source.revision());
-        Ok(response)
+        let mut stored = Vec::new();
+        let response = respond(source, request, &mut |range| streamed::range_response(source, range, &mut stored))?;
+        Ok((response, stored))
     })
+}
+
+type ReadRange<'a> = dyn FnMut(&pb::RangeRequest) -> Result<pb::RangeResponse, Error> + 'a;
+
+fn respond(
+    source: &impl ReadSource,
+    request: &pb::TxnRequest,
+    read: &mut ReadRange<'_>,
+) -> Result<pb::TxnResponse, Error> {
+    let path = txn_path(source, request)?;
+    check(source, request, &mut path.iter())?;
+    Ok(pb::TxnResponse { header: header(source.revision()), ..execute(read, request, &mut path.iter())? })
 }
 
 fn check(source: &impl ReadSource, request: &pb::TxnRequest, path: &mut TxnPathIter<'_>) -> Result<(), RequestError> {
@@ -85,7 +103,7 @@ fn check(source: &impl ReadSource, request: &pb::TxnRequest, path: &mut TxnPathI
 }
 
 fn execute(
-    source: &impl ReadSource,
+    read: &mut ReadRange<'_>,
     request: &pb::TxnRequest,
     path: &mut TxnPathIter<'_>,
 ) -> Result<pb::TxnResponse, Error> {
@@ -93,8 +111,8 @@ fn execute(
     let mut responses = Vec::with_capacity(ops.len());
     for op in ops {
         let response = match &op.request {
-            Some(Request::RequestRange(range)) => Some(Response::ResponseRange(range_response(source, range)?)),
-            Some(Request::RequestTxn(nested)) => Some(Response::ResponseTxn(execute(source, nested, path)?)),
+            Some(Request::RequestRange(range)) => Some(Response::ResponseRange(read(range)?)),
+            Some(Request::RequestTxn(nested)) => Some(Response::ResponseTxn(execute(read, nested, path)?)),
             _ => None,
         };
         responses.push(pb::ResponseOp { response });

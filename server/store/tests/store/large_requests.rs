@@ -31,7 +31,7 @@ where
     (TestStore::new(Store::open_on(backend.clone(), options).unwrap()), backend)
 }
 
-impl<B: View, F> View for Observed<B, F> {
+impl<B: View, F: Send + Sync> View for Observed<B, F> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.inner.get(family, key)
     }

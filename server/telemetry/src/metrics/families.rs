@@ -106,6 +106,14 @@ pub(super) fn server(b: &mut Builder) -> Server {
         heartbeat_send_failures: b
             .counter("etcd_server_heartbeat_send_failures_total", "Heartbeats the leader could not send in time"),
         rate_limited: b.counter("quorate_server_rate_limited_requests_total", "Requests refused by a user's limit"),
+        response_pool_bytes: b
+            .gauge("quorate_response_pool_bytes", "Size of each of the two memory pools for large responses"),
+        buffered_response_bytes: b.gauge("quorate_response_buffered_bytes", "Memory reserved by buffered responses"),
+        streamed_response_bytes: b.gauge("quorate_response_streamed_bytes", "Memory reserved by streamed responses"),
+        waiting_reads: b.gauge("quorate_response_waiting_reads", "Reads that wait for memory"),
+        streamed_reads: b.counter("quorate_response_streamed_total", "Reads that could not be buffered at once"),
+        stalled_responses: b
+            .counter("quorate_response_stalled_total", "Responses ended because their clients stopped reading"),
         slow_apply: b.counter("etcd_server_slow_apply_total", "Log entries that took too long to apply"),
         slow_read_indexes: b
             .counter("etcd_server_slow_read_indexes_total", "Read index requests that did not finish in time"),

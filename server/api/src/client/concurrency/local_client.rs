@@ -48,7 +48,7 @@ impl LocalClient {
     }
 
     pub(super) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        self.services.kv.txn(&self.credentials(), request).await
+        self.services.kv.buffered_txn(&self.credentials(), request).await
     }
 
     /// Executes a cleanup transaction as `root`, because the caller may have lost its permissions.

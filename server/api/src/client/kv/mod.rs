@@ -11,6 +11,7 @@ pub(crate) mod read_timer;
 use std::pin::pin;
 use std::time::Duration;
 
+use large::Reply;
 use opentelemetry::KeyValue;
 use quorate_machine::background;
 use quorate_proto::served::etcdserverpb as pb;
@@ -57,12 +58,12 @@ impl Service {
         &self,
         credentials: &Credentials,
         request: &pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, Status> {
+    ) -> Result<Reply<pb::RangeResponse>, Status> {
         self.prepare_read(request.serializable, request.revision).await?;
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
-        let response = self.reads.time_store_read(pin!(self.read(request))).await?;
+        let response = self.reads.time_store_read(pin!(self.read(credentials, request))).await?;
         permit.confirm(&self.member)?;
         Ok(response)
     }
@@ -72,14 +73,15 @@ impl Service {
         &self,
         credentials: &Credentials,
         request: pb::TxnRequest,
-    ) -> Result<pb::TxnResponse, Status> {
+    ) -> Result<Reply<pb::TxnResponse>, Status> {
         let revision = ranges(&request).map(|range| range.revision).max().unwrap_or(0);
         self.prepare_read(check::is_serializable(&request), revision).await?;
         // A read-only transaction attaches no keys to leases.
         let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &mut |_| Ok(()));
         let permit = self.member.authorize(credentials, authorize).await?;
-        let (store, is_long) = (self.member.store().clone(), self.has_long_range(&request));
-        let response = self.spawn_read(is_long, move || store.read_txn(&request)).await?.map_err(status::store)?;
+        let is_long = self.has_long_range(&request);
+        let response =
+            Box::pin(large::read(&self.member, || self.member.client(credentials), is_long, request)).await?;
         permit.confirm(&self.member)?;
         Ok(response)
     }
@@ -90,24 +92,19 @@ impl Service {
         self.member.raft().propose_as_root(request).await.map(drop).map_err(status::raft)
     }
 
-    async fn read(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-        if check::is_short(request)
-            && let Some(response) = self.member.store().try_range(request)
-        {
-            return Ok(response);
-        }
-        let (store, is_long, request) = (self.member.store().clone(), self.is_long(request), request.clone());
-        self.spawn_read(is_long, move || store.range(&request)).await?.map_err(status::store)
-    }
-
-    /// Runs a read on a blocking thread, so that it doesn't stall client and peer traffic.
-    async fn spawn_read<T: Send + 'static>(
+    async fn read(
         &self,
-        is_long: bool,
-        read: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Status> {
-        let limiter = if is_long { self.member.long_reads() } else { self.member.short_reads() };
-        limiter.run(read).await
+        credentials: &Credentials,
+        request: &pb::RangeRequest,
+    ) -> Result<Reply<pb::RangeResponse>, Status> {
+        if check::is_short(request)
+            && let Some(reply) = large::try_range(&self.member, request)
+        {
+            return Ok(reply);
+        }
+        // Boxed, so that the future of a cached read stays small.
+        Box::pin(large::read(&self.member, || self.member.client(credentials), self.is_long(request), request.clone()))
+            .await
     }
 
     /// Returns true if the range may scan many keys.
@@ -162,7 +159,7 @@ impl Service {
         &self,
         credentials: &Credentials,
         request: pb::RangeRequest,
-    ) -> Result<pb::RangeResponse, Status> {
+    ) -> Result<Reply<pb::RangeResponse>, Status> {
         check::range(&request)?;
         let _span = traces::child_span("range", || range_attributes(&request));
         if !request.serializable && self.member.raft().is_learner() {
@@ -173,7 +170,7 @@ impl Service {
         let client = || self.member.client(credentials);
         let mut response =
             self.reads.timed(Operation::Range, ranged, client, describe, read_timer::describe_range_response).await?;
-        self.member.fill_header(&mut response.header);
+        self.member.fill_header(&mut response.message.header);
         Ok(response)
     }
 
@@ -188,7 +185,7 @@ impl Service {
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
-        Ok(range_stream::start(self.member.clone(), permit, request))
+        Ok(range_stream::start(self.member.clone(), self.member.client(credentials), permit, request))
     }
 
     pub async fn put(&self, credentials: &Credentials, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
@@ -216,7 +213,11 @@ impl Service {
         Ok(response)
     }
 
-    pub async fn txn(&self, credentials: &Credentials, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+    pub async fn txn(
+        &self,
+        credentials: &Credentials,
+        request: pb::TxnRequest,
+    ) -> Result<Reply<pb::TxnResponse>, Status> {
         let request = validate_txn(request, self.member.limits().max_txn_ops).await?;
         let _span = traces::child_span("txn", || txn_attributes(&request));
         let mut response = if check::is_read_only(&request) {
@@ -229,10 +230,19 @@ impl Service {
             let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
             let response = self.member.propose(credentials, request).await?;
             let apply::Response::Txn(response) = response else { return Err(status::wrong_response()) };
-            response
+            response.into()
         };
-        self.member.fill_header(&mut response.header);
+        self.member.fill_header(&mut response.message.header);
         Ok(response)
+    }
+
+    /// Like [`Self::txn`], for a caller in this process that reads a few keys.
+    pub async fn buffered_txn(
+        &self,
+        credentials: &Credentials,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, Status> {
+        self.txn(credentials, request).await?.load(self.member.short_reads()).await
     }
 
     pub async fn compact(

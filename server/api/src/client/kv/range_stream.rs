@@ -4,73 +4,88 @@ use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
+use quorate_activity::Client;
 use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::{Error, ReadSize, Store, Streamed};
 use tonic::Status;
 
+use super::large::{self, Reply};
 use crate::client::member::{Member, Permit};
-use crate::status;
 
-pub type Chunks = Pin<Box<dyn Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send>>;
+pub type Chunks = Pin<Box<dyn Stream<Item = Result<Reply<pb::RangeStreamResponse>, Status>> + Send>>;
 
 /// Number of keys in the first chunk. A small chunk is sent quickly, and is enough to estimate the mean key-value size.
 const FIRST_CHUNK_KEYS: i64 = 10;
 const MAX_CHUNK_KEYS: i64 = 16 << 10;
+/// Matters if a chunk's values are much larger than those of the last one.
+const MAX_CHUNK_BYTES: usize = 16 << 20;
+
+/// The read of one chunk. It is always buffered, because the next one begins after its last key.
+struct Chunk(pb::RangeRequest);
+
+impl large::Read for Chunk {
+    type Response = pb::RangeResponse;
+
+    fn size(&mut self, store: &Store) -> ReadSize {
+        loop {
+            let size = store.read_size(&self.0);
+            if size.pair_bytes <= MAX_CHUNK_BYTES || size.pairs <= 1 {
+                return ReadSize { streamed_bytes: size.buffered_bytes, ..size };
+            }
+            self.0.limit = size.pairs as i64 / 2;
+        }
+    }
+
+    fn buffer(&self, store: &Store) -> Result<Self::Response, Error> {
+        store.range(&self.0)
+    }
+
+    fn stream(&self, store: &Store) -> Result<Streamed<Self::Response>, Error> {
+        Ok((self.buffer(store)?, Vec::new()))
+    }
+}
 
 struct Cursor {
     member: Member,
+    client: Client,
     permit: Permit,
     /// Unread part of the range. The first chunk pins its revision.
     remaining: pb::RangeRequest,
     /// Number of keys left until the request's `limit`; 0 if unlimited.
     limit: i64,
     chunk_keys: i64,
-    max_chunk_keys: i64,
     /// Count and header for the whole range. They come from the first chunk, and are sent with the last.
     summary: Option<(i64, Option<pb::ResponseHeader>)>,
 }
 
-pub fn start(member: Member, permit: Permit, request: pb::RangeRequest) -> Chunks {
+pub fn start(member: Member, client: Client, permit: Permit, request: pb::RangeRequest) -> Chunks {
     let limit = request.limit;
-    let cursor = Cursor {
-        member,
-        permit,
-        limit,
-        remaining: request,
-        chunk_keys: FIRST_CHUNK_KEYS,
-        max_chunk_keys: MAX_CHUNK_KEYS,
-        summary: None,
-    };
+    let cursor =
+        Cursor { member, client, permit, limit, remaining: request, chunk_keys: FIRST_CHUNK_KEYS, summary: None };
     Box::pin(futures::stream::unfold(Some(cursor), |cursor| async move {
         let cursor = cursor?;
         match cursor.next().await {
-            Ok((chunk, cursor)) => Some((Ok(chunk), cursor)),
+            Ok((chunk, cursor)) => {
+                Some((Ok(chunk.map(|part| pb::RangeStreamResponse { range_response: Some(part) })), cursor))
+            }
             Err(status) => Some((Err(status), None)),
         }
     }))
 }
 
 impl Cursor {
-    async fn read(&self) -> Result<Result<pb::RangeResponse, quorate_store::Error>, Status> {
+    async fn read(&self) -> Result<Reply<pb::RangeResponse>, Status> {
         let mut request = self.remaining.clone();
         request.limit = if self.limit > 0 { self.chunk_keys.min(self.limit) } else { self.chunk_keys };
         if request.count_only {
             request.limit = self.limit;
         }
-        let store = self.member.store().clone();
-        self.member.long_reads().run(move || store.range(&request)).await
+        large::read(&self.member, || self.client.clone(), true, Chunk(request)).await
     }
 
-    async fn next(mut self) -> Result<(pb::RangeStreamResponse, Option<Self>), Status> {
-        let mut part = loop {
-            match self.read().await? {
-                // These values are larger than those of the last chunk.
-                Err(quorate_store::Error::NoMemory) if self.chunk_keys > 1 => {
-                    self.max_chunk_keys = (self.chunk_keys / 16).max(1);
-                    self.chunk_keys = self.max_chunk_keys;
-                }
-                result => break result.map_err(status::store)?,
-            }
-        };
+    async fn next(mut self) -> Result<(Reply<pb::RangeResponse>, Option<Self>), Status> {
+        let mut reply = self.read().await?;
+        let part = &mut reply.message;
         self.permit.confirm(&self.member)?;
         if self.summary.is_none() {
             let revision = part.header.as_ref().map(|header| header.revision).unwrap_or_default();
@@ -89,17 +104,17 @@ impl Cursor {
         let last = !part.more || limited || sent == 0;
         if last {
             let (count, header) = self.summary.take().unwrap_or_default();
-            let response = pb::RangeResponse { header, kvs, more: part.more, count };
-            return Ok((pb::RangeStreamResponse { range_response: Some(response) }, None));
+            *part = pb::RangeResponse { header, kvs, more: part.more, count };
+            return Ok((reply, None));
         }
         let bytes: usize = kvs.iter().map(|kv| kv.as_bytes().len()).sum();
         let mean = (bytes as i64 / sent).max(1);
-        self.chunk_keys = (self.member.limits().max_request_bytes as i64 / mean).clamp(1, self.max_chunk_keys);
+        self.chunk_keys = (self.member.limits().max_request_bytes as i64 / mean).clamp(1, MAX_CHUNK_KEYS);
         let last_key = kvs.last().map(|kv| kv.decode()).transpose();
         let last_key = last_key.map_err(|error| Status::internal(error.to_string()))?.map(|kv| kv.key);
         self.remaining.key = successor(&last_key.unwrap_or_default());
-        let part = pb::RangeResponse { kvs, ..Default::default() };
-        Ok((pb::RangeStreamResponse { range_response: Some(part) }, Some(self)))
+        *part = pb::RangeResponse { kvs, ..Default::default() };
+        Ok((reply, Some(self)))
     }
 }
 

@@ -18,6 +18,7 @@ const MAX_SHORT_READS: usize = 64;
 const MAX_STATE_READS: usize = 16;
 
 /// Permits for reads, granted in order of arrival.
+#[derive(Clone)]
 pub struct ReadLimiter(Arc<Semaphore>);
 
 impl ReadLimiter {

@@ -13,6 +13,8 @@ use quorate_store::operation::Operation;
 use quorate_telemetry::metrics::Metrics;
 use tonic::Status;
 
+use super::large::Reply;
+
 /// Records read latency and logs slow reads. Cheap to clone.
 #[derive(Clone)]
 pub struct ReadTimer {
@@ -97,17 +99,25 @@ pub fn describe_txn(request: &pb::TxnRequest) -> impl FnOnce() -> String + use<>
 }
 
 /// Describes the response to a range for a log line.
-pub fn describe_range_response(response: &pb::RangeResponse) -> String {
-    format!("range_response_count:{} size:{}", response.kvs.len(), response.encoded_len())
+pub fn describe_range_response(reply: &Reply<pb::RangeResponse>) -> String {
+    let count = reply.message.kvs.len() + reply.stored_counts().sum::<usize>();
+    format!("range_response_count:{count} size:{}", reply.message.encoded_len() + reply.stored_bytes())
 }
 
 /// Describes the response to a read-only transaction for a log line.
-pub fn describe_txn_response(response: &pb::TxnResponse) -> String {
+pub fn describe_txn_response(reply: &Reply<pb::TxnResponse>) -> String {
+    let (response, mut stored) = (&reply.message, reply.stored_counts());
     let counts = response.responses.iter().filter_map(|op| match &op.response {
-        Some(Response::ResponseRange(range)) => Some(format!("range_response_count:{}", range.kvs.len())),
+        Some(Response::ResponseRange(range)) => {
+            Some(format!("range_response_count:{}", range.kvs.len() + stored.next().unwrap_or(0)))
+        }
         _ => None,
     });
-    format!("responses:<{}> size:{}", counts.collect::<Vec<_>>().join(" "), response.encoded_len())
+    format!(
+        "responses:<{}> size:{}",
+        counts.collect::<Vec<_>>().join(" "),
+        response.encoded_len() + reply.stored_bytes()
+    )
 }
 
 #[cfg(test)]
@@ -134,11 +144,11 @@ mod tests {
     #[test]
     fn responses_are_logged_by_count_and_size_like_etcd() {
         let range = pb::RangeResponse { kvs: vec![EncodedKeyValue::default(); 2], count: 2, ..Default::default() };
-        assert_eq!(describe_range_response(&range), "range_response_count:2 size:6");
+        assert_eq!(describe_range_response(&range.clone().into()), "range_response_count:2 size:6");
         let responses = vec![pb::ResponseOp { response: Some(Response::ResponseRange(range)) }; 2];
         let response = pb::TxnResponse { responses, ..Default::default() };
         assert_eq!(
-            describe_txn_response(&response),
+            describe_txn_response(&response.into()),
             "responses:<range_response_count:2 range_response_count:2> size:20"
         );
     }

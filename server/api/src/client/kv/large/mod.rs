@@ -1,160 +1,156 @@
-//! Incremental encoding of responses that are too large to be encoded into one buffer.
+//! Responses that are too large to be encoded into one buffer.
 //!
-//! While such a buffer grows, it needs up to twice the size of the response, in addition to the rows. Filling it would
-//! also block a thread that serves other clients. A large response is therefore encoded one frame at a time as the
-//! client reads it, and the rows are freed after they have been sent.
+//! A [`mod@read`] reserves [`memory`], and returns a [`Reply`] whose pairs are buffered or still stored. Its
+//! [`sections`] are then encoded one frame at a time, as the client reads from the [`writer`].
 
-mod reader;
+mod memory;
+mod read;
+mod reply;
 mod sections;
+mod writer;
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use futures::stream::{self, Stream};
+use futures::{StreamExt, TryStreamExt};
 use http::HeaderMap;
-use http_body::{Body, Frame};
-use quorate_activity::rate::RangePermit;
+use http_body::Frame;
+use http_body_util::StreamBody;
+pub use memory::ResponseMemory;
+use parking_lot::Mutex;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::threads;
-pub use reader::Reader;
-pub use sections::KvResponse;
-use sections::Sections;
+pub use quorate_store::MAX_MESSAGE_BYTES;
+pub use read::{Read, read, try_range};
+pub use reply::Reply;
+pub use sections::{KvResponse, PLACEHOLDER, Section, Sections};
+use tonic::body::Body;
 use tonic::{Response, Status};
+pub use writer::{Frames, Recipient, Writer};
 
-use crate::coop;
+use crate::status;
 
-/// Responses with more key-value data than this are encoded frame by frame.
+/// Smaller responses need no reservation, and are encoded at once.
 const LARGE_BYTES: usize = 256 << 10;
-/// Size of a frame, unless a single pair is larger. Other tasks run between two frames.
-const FRAME_BYTES: usize = 64 << 10;
 /// Size of the header before a gRPC message: one byte for compression, and four for the length.
 pub const GRPC_HEADER_BYTES: usize = 5;
-/// Largest message that Go's clients accept by default. etcd's servers don't send larger ones, either.
-pub const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// Responses with more key-value pairs than this are sized and dropped on a blocking thread, because both are slow.
 const MANY_PAIRS: usize = 10_000;
 
-/// Wraps a message in a tonic response. A large message is moved into the extensions for [`stream_body`], leaving an
-/// empty placeholder. Its body holds `permit` until it has been sent.
-pub async fn respond<R: KvResponse>(response: R, permit: Option<Arc<RangePermit>>) -> Result<Response<R>, Status> {
-    let mut response = if response.pairs() <= MANY_PAIRS {
-        prepare(response)?
-    } else {
-        threads::spawn_blocking(|| prepare(response)).await.map_err(|error| Status::internal(error.to_string()))??
-    };
-    if let Some(permit) = permit {
-        response.extensions_mut().insert(permit);
-    }
-    Ok(response)
-}
-
-fn prepare<R: KvResponse>(response: R) -> Result<Response<R>, Status> {
-    if response.pair_bytes() <= LARGE_BYTES {
-        return Ok(Response::new(response));
-    }
-    let sections = response.into_sections();
-    check_size(sections.bytes())?;
-    let mut response = Response::new(R::default());
-    response.extensions_mut().insert(LargeMessage(sections));
-    Ok(response)
-}
-
-pub fn check_size(bytes: usize) -> Result<(), Status> {
-    if bytes > MAX_MESSAGE_BYTES {
-        return Err(Status::resource_exhausted(format!(
-            "grpc: trying to send message larger than max ({bytes} vs. {MAX_MESSAGE_BYTES})"
-        )));
-    }
-    Ok(())
-}
-
-/// If the extensions hold a large message, replaces the body with one that encodes it incrementally.
-pub fn stream_body(response: http::Response<tonic::body::Body>) -> http::Response<tonic::body::Body> {
-    let (mut head, body) = response.into_parts();
-    let body = match head.extensions.remove::<LargeMessage>() {
-        Some(LargeMessage(sections)) => tonic::body::Body::new(Frames::new(sections, head.extensions.remove())),
-        None => body,
-    };
-    http::Response::from_parts(head, body)
-}
-
-/// Marks a request as coming from this process. Such a caller reads a large response directly from the response's
-/// extensions, so no HTTP body has to be encoded.
+/// Marks a request of the JSON gateway, which takes a [`LargeMessage`] from the response's extensions.
 #[derive(Clone)]
 pub struct InProcess;
 
-/// Response extension that holds a large message. tonic requires extensions to be `Clone`, but the server never clones
-/// it.
+/// Response extension with the pairs that the body has placeholders for.
 #[derive(Clone)]
-pub struct LargeMessage(Sections);
+pub struct LargeMessage {
+    /// The size that the pairs add to the body.
+    pub bytes: usize,
+    /// Extensions must be `Clone`.
+    parts: Arc<Mutex<Option<(Sections, Recipient)>>>,
+}
 
 impl LargeMessage {
-    pub fn bytes(&self) -> usize {
-        self.0.bytes()
-    }
-
-    pub fn into_reader(self) -> Reader {
-        Reader::new(self.0)
+    pub fn take(self) -> Option<(Sections, Recipient)> {
+        self.parts.lock().take()
     }
 }
 
-struct Frames {
-    /// Bytes at the start of the next frame.
-    next: BytesMut,
-    sections: Sections,
-    /// Whether to yield to other tasks before the next frame.
-    should_yield: bool,
-    ended: bool,
-    _permit: Option<Arc<RangePermit>>,
+/// Response extension that replaces the body of a response stream.
+#[derive(Clone)]
+struct EncodedStream(Arc<Mutex<Option<Frames>>>);
+
+/// Returns a response for [`stream_body`] or the JSON gateway.
+pub async fn respond<R: KvResponse>(reply: Reply<R>, recipient: Recipient) -> Result<Response<R>, Status> {
+    let (message, sections) = split(reply).await?;
+    let bytes = sections.bytes().saturating_sub(message.encoded_len());
+    let mut response = Response::new(message);
+    response.extensions_mut().insert(LargeMessage { bytes, parts: Arc::new(Mutex::new(Some((sections, recipient)))) });
+    Ok(response)
 }
 
-impl Frames {
-    fn new(sections: Sections, permit: Option<Arc<RangePermit>>) -> Self {
-        let mut next = BytesMut::with_capacity(GRPC_HEADER_BYTES + FRAME_BYTES);
-        next.put_u8(0);
-        next.put_u32(sections.bytes() as u32);
-        Self { next, sections, should_yield: false, ended: false, _permit: permit }
-    }
+/// Returns a response for [`stream_body`]. Each reply is freed before the next is read.
+pub fn respond_with_stream<R: KvResponse>(
+    mut replies: impl Stream<Item = Result<Reply<R>, Status>> + Send + Unpin + 'static,
+    recipient: Recipient,
+) -> Response<stream::Empty<Result<R, Status>>> {
+    let frames = recipient.send(|mut writer| async move {
+        while let Some(reply) = replies.try_next().await? {
+            write_message(split(reply).await?.1, &mut writer).await?;
+        }
+        Ok(())
+    });
+    let mut response = Response::new(stream::empty());
+    response.extensions_mut().insert(EncodedStream(Arc::new(Mutex::new(Some(frames)))));
+    response
 }
 
-impl Body for Frames {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
-        if std::mem::take(&mut self.should_yield) {
-            return coop::poll_yield(cx);
-        }
-        self.should_yield = true;
-        let mut frame = std::mem::take(&mut self.next);
-        self.sections.encode(&mut frame, FRAME_BYTES);
-        if !frame.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(frame.freeze()))));
-        }
-        if self.ended {
-            return Poll::Ready(None);
-        }
-        self.ended = true;
-        let mut trailers = HeaderMap::new();
-        Poll::Ready(Some(Status::ok("").add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
-    }
+async fn split<R: KvResponse>(reply: Reply<R>) -> Result<(R, Sections), Status> {
+    let (message, sections) = if reply.message.pairs() <= MANY_PAIRS {
+        reply.split()
+    } else {
+        threads::spawn_blocking(|| reply.split()).await.map_err(|error| Status::internal(error.to_string()))?
+    };
+    check_size(sections.bytes())?;
+    Ok((message, sections))
 }
 
-/// Frees the remaining pairs if the client disconnects before it has read everything.
-impl Drop for Frames {
-    fn drop(&mut self) {
-        if self.sections.pairs() > MANY_PAIRS {
-            let rest = std::mem::take(&mut self.sections);
-            threads::clean_up(|| drop(rest));
+pub fn check_size(bytes: usize) -> Result<(), Status> {
+    if bytes > MAX_MESSAGE_BYTES { Err(status::store(quorate_store::Error::MessageTooLarge(bytes))) } else { Ok(()) }
+}
+
+/// Replaces tonic's body, if the extensions hold the real one.
+pub fn stream_body(mut response: http::Response<Body>) -> http::Response<Body> {
+    let extensions = response.extensions_mut();
+    let frames = match extensions.remove().and_then(LargeMessage::take) {
+        Some((sections, to)) => Some(to.send(|mut writer| async move { write_message(sections, &mut writer).await })),
+        None => extensions.remove().and_then(|EncodedStream(frames)| frames.lock().take()),
+    };
+    if let Some(frames) = frames {
+        *response.body_mut() = with_trailers(frames);
+    }
+    response
+}
+
+async fn write_message(sections: Sections, writer: &mut Writer) -> Result<(), Status> {
+    writer.write(&[0]).await?;
+    writer.write(&(sections.bytes() as u32).to_be_bytes()).await?;
+    let mut field_start = Vec::new();
+    for section in sections {
+        match section {
+            Section::Encoded(fields) => writer.write(&fields).await?,
+            Section::Pairs(tag, mut pairs) => {
+                while let Some(page) = writer.next_page(&mut pairs).await? {
+                    for pair in page {
+                        field_start.clear();
+                        encode_key(tag, WireType::LengthDelimited, &mut field_start);
+                        encode_varint(pair.as_bytes().len() as u64, &mut field_start);
+                        writer.write(&field_start).await?;
+                        writer.write(pair.as_bytes()).await?;
+                    }
+                }
+            }
         }
     }
+    writer.flush().await
+}
+
+fn with_trailers(frames: Frames) -> Body {
+    Body::new(StreamBody::new(stream::unfold(Some(frames), |frames| async {
+        let mut frames = frames?;
+        match frames.next().await.unwrap_or_else(|| Err(Status::ok(""))) {
+            Ok(data) => Some((Ok(Frame::data(data)), Some(frames))),
+            Err(status) => {
+                let mut trailers = HeaderMap::new();
+                Some((status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)), None))
+            }
+        }
+    })))
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::{Bytes, BytesMut};
     use http_body_util::BodyExt;
     use quorate_proto::EncodedKeyValue;
     use quorate_proto::mvccpb::KeyValue;
@@ -181,9 +177,10 @@ mod tests {
     }
 
     async fn check<R: KvResponse + PartialEq + std::fmt::Debug>(original: R) {
-        let large = respond(original.clone(), None).await.unwrap().extensions_mut().remove::<LargeMessage>().unwrap();
-        assert_eq!(R::decode(large.clone().into_reader()).unwrap(), original);
-        let mut frames = Frames::new(large.0, None);
+        let mut response = http::Response::new(Body::empty());
+        (_, _, *response.extensions_mut()) =
+            respond(Reply::from(original.clone()), Recipient::for_test()).await.unwrap().into_parts();
+        let mut frames = stream_body(response).into_body();
         let (mut count, mut message, mut trailers) = (0, BytesMut::new(), HeaderMap::new());
         while let Some(frame) = frames.frame().await {
             match frame.unwrap().into_data() {
@@ -228,11 +225,5 @@ mod tests {
             operation(Op::ResponseDeleteRange(deleted)),
         ];
         check(pb::TxnResponse { header: header(), succeeded: false, responses }).await;
-    }
-
-    #[tokio::test]
-    async fn small_response_is_passed_through() {
-        let small = range(pairs(10, 100));
-        assert_eq!(respond(small.clone(), None).await.unwrap().into_inner(), small);
     }
 }

@@ -2,21 +2,35 @@
 //! is encoded.
 
 use std::collections::VecDeque;
-use std::vec;
+use std::{mem, vec};
 
-use bytes::BytesMut;
+use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use quorate_machine::threads;
 use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::response_op::Response as Op;
+use quorate_store::{StoredPairs, page_len};
+use tonic::Status;
+
+use super::MANY_PAIRS;
+use super::memory::Reservation;
+use crate::client::kv::read_limiter::ReadLimiter;
+use crate::status;
+
+/// The pair with the key `?`. It marks the place of each list of pairs, unless the list is empty.
+pub const PLACEHOLDER: &[u8] = b"\x0a\x01?";
+
+type Stored = vec::IntoIter<StoredPairs>;
 
 /// Response message that may contain many or large key-value pairs.
 pub trait KvResponse: Message + Clone + Default + 'static {
     /// Calls `visit` with each list of key-value pairs in the message.
     fn visit_kvs(&self, visit: &mut dyn FnMut(&[EncodedKeyValue]));
 
-    fn into_sections(self) -> Sections;
+    /// Moves each list of pairs into a section, and leaves a [`PLACEHOLDER`]. Each range takes an entry of `stored`.
+    fn take_sections(&mut self, stored: &mut Stored) -> Sections;
 
     fn pairs(&self) -> usize {
         let mut count = 0;
@@ -31,18 +45,52 @@ pub trait KvResponse: Message + Clone + Default + 'static {
     }
 }
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct Sections {
     /// Encoded size of all sections, including those that have already been encoded.
     bytes: usize,
     sections: VecDeque<Section>,
+    _reservation: Option<Reservation>,
 }
 
-#[derive(Clone)]
-enum Section {
+pub enum Section {
     Encoded(Vec<u8>),
-    /// Key-value pairs of the repeated protobuf field with this tag.
-    Pairs(u32, vec::IntoIter<EncodedKeyValue>),
+    /// Key-value pairs of the protobuf field with this tag.
+    Pairs(u32, Pairs),
+}
+
+pub enum Pairs {
+    Buffered(vec::IntoIter<EncodedKeyValue>),
+    Stored(StoredPairs),
+}
+
+impl Pairs {
+    pub(super) async fn next_page(&mut self, reads: &ReadLimiter) -> Result<Option<Vec<EncodedKeyValue>>, Status> {
+        let page: Vec<_> = match self {
+            Self::Buffered(pairs) => {
+                let len = page_len(pairs.as_slice().iter().map(|pair| pair.as_bytes().len()));
+                pairs.take(len).collect()
+            }
+            Self::Stored(pairs) => {
+                let mut moved = mem::take(pairs);
+                let (page, rest) = reads.run(move || (moved.next_page(), moved)).await?;
+                *pairs = rest;
+                page.map_err(status::store)?
+            }
+        };
+        Ok((!page.is_empty()).then_some(page))
+    }
+}
+
+impl Drop for Pairs {
+    fn drop(&mut self) {
+        if let Self::Buffered(pairs) = self
+            && pairs.len() > MANY_PAIRS
+        {
+            let rest = mem::take(pairs);
+            threads::clean_up(|| drop(rest));
+        }
+    }
 }
 
 impl Sections {
@@ -51,12 +99,29 @@ impl Sections {
     }
 
     fn encoded(message: Vec<u8>) -> Self {
-        Self { bytes: message.len(), sections: [Section::Encoded(message)].into() }
+        Self::new(message.len(), Section::Encoded(message))
     }
 
-    fn fields(tag: u32, pairs: Vec<EncodedKeyValue>) -> Self {
+    fn new(bytes: usize, section: Section) -> Self {
+        Self { bytes, sections: [section].into(), _reservation: None }
+    }
+
+    fn buffered(tag: u32, pairs: Vec<EncodedKeyValue>) -> Self {
         let bytes = pairs.iter().map(|pair| field_bytes(tag, pair)).sum();
-        Self { bytes, sections: [Section::Pairs(tag, pairs.into_iter())].into() }
+        Self::new(bytes, Section::Pairs(tag, Pairs::Buffered(pairs.into_iter())))
+    }
+
+    /// Appends `pairs`, and puts their placeholder into `field`.
+    fn with_pairs(self, pairs: Self, field: impl FnOnce(EncodedKeyValue)) -> Self {
+        if pairs.bytes == 0 {
+            return self;
+        }
+        field(Bytes::from_static(PLACEHOLDER).into());
+        self.chain(pairs)
+    }
+
+    pub(super) fn holding(self, reservation: Option<Reservation>) -> Self {
+        Self { _reservation: reservation, ..self }
     }
 
     /// Converts these sections to a field of another message.
@@ -81,38 +146,13 @@ impl Sections {
     pub fn bytes(&self) -> usize {
         self.bytes
     }
+}
 
-    /// Returns the number of pairs that have not been encoded.
-    pub fn pairs(&self) -> usize {
-        let pairs = |section: &Section| if let Section::Pairs(_, pairs) = section { pairs.len() } else { 0 };
-        self.sections.iter().map(pairs).sum()
-    }
+impl Iterator for Sections {
+    type Item = Section;
 
-    /// Encodes the next sections into the frame, up to `frame_bytes`. A larger section gets a frame of its own.
-    pub fn encode(&mut self, frame: &mut BytesMut, frame_bytes: usize) {
-        frame.reserve(frame_bytes.saturating_sub(frame.len()));
-        while let Some(section) = self.sections.front_mut() {
-            match section {
-                Section::Encoded(encoded) => {
-                    if !frame.is_empty() && frame.len() + encoded.len() > frame_bytes {
-                        return;
-                    }
-                    frame.extend_from_slice(encoded);
-                }
-                Section::Pairs(tag, pairs) => {
-                    while let Some(pair) = pairs.as_slice().first() {
-                        if !frame.is_empty() && frame.len() + field_bytes(*tag, pair) > frame_bytes {
-                            return;
-                        }
-                        encode_key(*tag, WireType::LengthDelimited, frame);
-                        encode_varint(pair.as_bytes().len() as u64, frame);
-                        frame.extend_from_slice(pair.as_bytes());
-                        pairs.next();
-                    }
-                }
-            }
-            self.sections.pop_front();
-        }
+    fn next(&mut self) -> Option<Section> {
+        self.sections.pop_front()
     }
 }
 
@@ -128,9 +168,22 @@ impl KvResponse for pb::RangeResponse {
         visit(&self.kvs);
     }
 
-    fn into_sections(mut self) -> Sections {
-        let pairs = std::mem::take(&mut self.kvs);
-        Sections::from_message(&self).chain(Sections::fields(2, pairs))
+    fn take_sections(&mut self, stored: &mut Stored) -> Sections {
+        let pairs = match stored.next().filter(|pairs| pairs.count() > 0) {
+            Some(pairs) => Sections::new(pairs.encoded_bytes(), Section::Pairs(2, Pairs::Stored(pairs))),
+            None => Sections::buffered(2, mem::take(&mut self.kvs)),
+        };
+        Sections::from_message(self).with_pairs(pairs, |pair| self.kvs.push(pair))
+    }
+}
+
+impl KvResponse for pb::RangeStreamResponse {
+    fn visit_kvs(&self, visit: &mut dyn FnMut(&[EncodedKeyValue])) {
+        self.range_response.iter().for_each(|chunk| chunk.visit_kvs(visit));
+    }
+
+    fn take_sections(&mut self, stored: &mut Stored) -> Sections {
+        self.range_response.as_mut().map(|chunk| chunk.take_sections(stored).into_field(1)).unwrap_or_default()
     }
 }
 
@@ -139,9 +192,9 @@ impl KvResponse for pb::PutResponse {
         visit(self.prev_kv.as_slice());
     }
 
-    fn into_sections(mut self) -> Sections {
-        let pair = self.prev_kv.take();
-        Sections::from_message(&self).chain(Sections::fields(2, pair.into_iter().collect()))
+    fn take_sections(&mut self, _: &mut Stored) -> Sections {
+        let pairs = Sections::buffered(2, self.prev_kv.take().into_iter().collect());
+        Sections::from_message(self).with_pairs(pairs, |pair| self.prev_kv = Some(pair))
     }
 }
 
@@ -150,9 +203,9 @@ impl KvResponse for pb::DeleteRangeResponse {
         visit(&self.prev_kvs);
     }
 
-    fn into_sections(mut self) -> Sections {
-        let pairs = std::mem::take(&mut self.prev_kvs);
-        Sections::from_message(&self).chain(Sections::fields(3, pairs))
+    fn take_sections(&mut self, _: &mut Stored) -> Sections {
+        let pairs = Sections::buffered(3, mem::take(&mut self.prev_kvs));
+        Sections::from_message(self).with_pairs(pairs, |pair| self.prev_kvs.push(pair))
     }
 }
 
@@ -169,14 +222,14 @@ impl KvResponse for pb::TxnResponse {
         }
     }
 
-    fn into_sections(mut self) -> Sections {
-        let operations = std::mem::take(&mut self.responses);
-        operations.into_iter().fold(Sections::from_message(&self), |before, operation| {
-            let operation = match operation.response {
-                Some(Op::ResponseRange(response)) => response.into_sections().into_field(1),
-                Some(Op::ResponsePut(response)) => response.into_sections().into_field(2),
-                Some(Op::ResponseDeleteRange(response)) => response.into_sections().into_field(3),
-                Some(Op::ResponseTxn(response)) => response.into_sections().into_field(4),
+    fn take_sections(&mut self, stored: &mut Stored) -> Sections {
+        let start = Sections::from_message(&Self { responses: Vec::new(), ..*self });
+        self.responses.iter_mut().fold(start, |before, operation| {
+            let operation = match &mut operation.response {
+                Some(Op::ResponseRange(response)) => response.take_sections(stored).into_field(1),
+                Some(Op::ResponsePut(response)) => response.take_sections(stored).into_field(2),
+                Some(Op::ResponseDeleteRange(response)) => response.take_sections(stored).into_field(3),
+                Some(Op::ResponseTxn(response)) => response.take_sections(stored).into_field(4),
                 None => Sections::default(),
             };
             before.chain(operation.into_field(3))

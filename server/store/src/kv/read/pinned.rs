@@ -2,47 +2,43 @@
 //! only briefly.
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::index::Index;
-use super::read_memory::ReadMemory;
-use super::revision::Revision;
-use super::row::RowKey;
+use super::memory::ReadMemory;
+use super::snapshot::Snapshot;
 use super::{ReadSource, Selection, range_response};
-use crate::backend::{SizeCheck, View};
 use crate::error::{Error, RequestError};
+use crate::kv::index::Index;
+use crate::kv::revision::Revision;
 use crate::shared::Shared;
 use crate::state::State;
 
 /// Number of keys that a read visits each time it locks the state. This takes about 0.1 ms.
-const KEYS_PER_LOCK: usize = 2048;
+pub(super) const KEYS_PER_LOCK: usize = 2048;
 /// Maximum number of attempts of a read. A compaction may interrupt an attempt, so the last one locks the state for its
 /// whole duration.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Serves a range request. Even a single row is read without the state lock, or the writer would wait for the disk.
-pub(crate) fn range(shared: &Shared, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
+pub(crate) fn range(shared: &Arc<Shared>, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     read(shared, |source| range_response(source, request))
 }
 
 /// Runs `work` on the current revision. Retries if a compaction passes that revision in the meantime.
-pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&PinnedRead<'_>) -> Result<T, Error>) -> Result<T, Error> {
+pub(crate) fn read<T>(shared: &Arc<Shared>, work: impl Fn(&PinnedRead<'_>) -> Result<T, Error>) -> Result<T, Error> {
     let mut attempt = 1;
     loop {
         let state = shared.read();
-        let backend = state.backend.clone();
-        // Take the snapshot before the state is unlocked. It then has every row to which the index refers at this
-        // revision.
-        let _held = OpenReadGuard::new(shared);
-        let snapshot = backend.snapshot();
+        let snapshot = Arc::new(Snapshot::new(shared, &state));
         let (revision, compacted, generation) = (state.revision, state.compacted, state.generation);
         let held = (attempt == MAX_ATTEMPTS).then_some(state);
         let pinned = PinnedRead {
             shared,
             held: held.as_deref(),
-            snapshot: &*snapshot,
+            snapshot: &snapshot,
             revision,
             compacted,
             generation,
@@ -57,28 +53,12 @@ pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&PinnedRead<'_>) -> Result<
     }
 }
 
-/// Guard that reports an open backend snapshot to the observer.
-struct OpenReadGuard<'a>(&'a Shared);
-
-impl<'a> OpenReadGuard<'a> {
-    fn new(shared: &'a Shared) -> Self {
-        shared.notify(|observer| observer.on_read_snapshot(true));
-        Self(shared)
-    }
-}
-
-impl Drop for OpenReadGuard<'_> {
-    fn drop(&mut self) {
-        self.0.notify(|observer| observer.on_read_snapshot(false));
-    }
-}
-
 /// The store at one revision.
 pub(crate) struct PinnedRead<'a> {
     shared: &'a Shared,
     /// The state, if it stays locked for the whole read.
     held: Option<&'a State>,
-    snapshot: &'a dyn View,
+    pub(super) snapshot: &'a Arc<Snapshot>,
     revision: i64,
     compacted: i64,
     generation: u64,
@@ -140,19 +120,10 @@ impl ReadSource for PinnedRead<'_> {
     }
 
     fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
-        rows(self.snapshot, revisions, &|bytes| self.memory.take(bytes, 0))
+        self.snapshot.rows(revisions, &|bytes| self.memory.take(bytes, 0))
     }
 
     fn reserve(&self, bytes: usize) -> Result<(), Error> {
         self.memory.reserve(bytes)
     }
-}
-
-fn rows(view: &(impl View + ?Sized), revisions: &[Revision], check: &SizeCheck<'_>) -> Result<Vec<Bytes>, Error> {
-    let keys: Vec<RowKey> = revisions.iter().map(|revision| RowKey::put(*revision)).collect();
-    let rows = view.checked_rows(&keys, check)?;
-    rows.into_iter()
-        .zip(&keys)
-        .map(|(row, key)| row.ok_or_else(|| Error::Corrupt(format!("row {key:?} is in the index but not stored"))))
-        .collect()
 }

@@ -11,8 +11,9 @@ use quorate_proto::{
     },
 };
 
-use super::row::{KeyValueRef, parse_row};
 use super::{ReadSource, Selection, selection::SelectedVersion};
+use crate::kv::revision::Revision;
+use crate::kv::row::{KeyValueRef, parse_row};
 use crate::{
     apply::header,
     error::{Error, RequestError},
@@ -21,6 +22,17 @@ use crate::{
 /// Serves a range request. Sorts and filters by the data in the index, and then reads only the rows that the response
 /// contains. To sort by value, it must read all rows in the range.
 pub(crate) fn range_response(source: &impl ReadSource, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
+    range_response_with(source, request, |found| {
+        Ok(source.rows(&revisions(&found))?.into_iter().map(EncodedKeyValue::from).collect())
+    })
+}
+
+/// Like [`range_response`]. Unless the request is for keys only or sorts by value, `read_pairs` reads its pairs.
+pub(super) fn range_response_with(
+    source: &impl ReadSource,
+    request: &pb::RangeRequest,
+    read_pairs: impl FnOnce(Vec<SelectedVersion>) -> Result<Vec<EncodedKeyValue>, Error>,
+) -> Result<pb::RangeResponse, Error> {
     let now = source.revision();
     let at = if request.revision > 0 { request.revision } else { now };
     if at > now {
@@ -57,12 +69,13 @@ pub(crate) fn range_response(source: &impl ReadSource, request: &pb::RangeReques
         (true, false) => found.iter().map(key_only).collect(),
         (true, true) => rows.iter().map(without_value).collect::<Result<_, _>>()?,
         (false, true) => rows.into_iter().map(EncodedKeyValue::from).collect(),
-        (false, false) => {
-            let revisions: Vec<_> = found.iter().map(|found| found.version.modified).collect();
-            source.rows(&revisions)?.into_iter().map(EncodedKeyValue::from).collect()
-        }
+        (false, false) => read_pairs(found)?,
     };
     Ok(response)
+}
+
+pub(super) fn revisions(found: &[SelectedVersion]) -> Vec<Revision> {
+    found.iter().map(|found| found.version.modified).collect()
 }
 
 /// Sorts by the requested field. Keys with equal fields stay in key order.
@@ -90,8 +103,7 @@ fn rows_sorted_by_value(
     found: &[SelectedVersion],
     order: SortOrder,
 ) -> Result<Vec<Bytes>, Error> {
-    let revisions: Vec<_> = found.iter().map(|found| found.version.modified).collect();
-    let unsorted = source.rows(&revisions)?;
+    let unsorted = source.rows(&revisions(found))?;
     // For the list, the sort's buffer, and the pairs of a `keys_only` response.
     source.reserve(found.iter().map(|found| 2 * size_of::<(Bytes, Bytes)>() + found.key.len()).sum())?;
     let mut rows = Vec::with_capacity(found.len());

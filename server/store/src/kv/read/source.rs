@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 
-use super::{Selection, index::Index, revision::Revision};
+use super::Selection;
 use crate::error::{Error, RequestError};
+use crate::kv::{index::Index, revision::Revision};
 
 pub(crate) trait ReadSource {
     /// Returns the revision for the headers of responses.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_proto::served::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::served::etcdserverpb::{self as pb};
 
-use super::index::{Index, KeyRange, Order, Version};
-use super::read_memory::CHECK_INTERVAL_BYTES;
+use super::memory::CHECK_INTERVAL_BYTES;
+use crate::kv::index::{Index, KeyRange, Order, Version};
 
 /// A version that a request selects.
 #[derive(Debug, Clone)]
@@ -15,6 +15,16 @@ pub(crate) struct SelectedVersion {
     pub version: Version,
     /// Set only for `keys_only` requests. Other requests get the key from the stored row.
     pub key: Bytes,
+    /// Size of the key, and of the value if the request needs it.
+    pub read_bytes: usize,
+}
+
+/// The number and the [`SelectedVersion::read_bytes`] of the selected versions.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Totals {
+    pub keys: usize,
+    pub bytes: usize,
+    pub max_pair_bytes: usize,
 }
 
 /// A search of the index, which can be split into several steps.
@@ -26,8 +36,10 @@ pub(crate) struct Selection<'r> {
     /// Number of versions after which the search may end.
     max_results: usize,
     found: Vec<SelectedVersion>,
+    /// False if only the totals are needed.
+    keeps_found: bool,
     key_bytes: usize,
-    read_bytes: usize,
+    totals: Totals,
     /// Number of existing keys that were visited, including those that the filters exclude.
     walked: usize,
     /// Whether the search ended before the end of the range.
@@ -52,11 +64,16 @@ impl<'r> Selection<'r> {
             order: if backwards { Order::Descending } else { Order::Ascending },
             max_results,
             found: Vec::new(),
+            keeps_found: true,
             key_bytes: 0,
-            read_bytes: 0,
+            totals: Totals::default(),
             walked: 0,
             is_truncated: false,
         }
+    }
+
+    pub(super) fn for_totals(request: &'r pb::RangeRequest) -> Self {
+        Self { keeps_found: false, ..Self::new(request) }
     }
 
     /// Returns the requested revision. `None` means the current one.
@@ -71,12 +88,7 @@ impl<'r> Selection<'r> {
         }
         if self.request.range_end.is_empty() {
             if let Some(version) = index.get(&self.request.key, at.unwrap_or(i64::MAX)) {
-                self.walked = 1;
-                if self.selects(&version) {
-                    let key = if self.request.keys_only { self.request.key.clone() } else { Bytes::new() };
-                    self.read_bytes = self.request.key.len() + self.value_bytes(&version);
-                    self.found.push(SelectedVersion { version, key });
-                }
+                self.add(&self.request.key, version);
             }
             return true;
         }
@@ -87,16 +99,10 @@ impl<'r> Selection<'r> {
         let remaining =
             self.remaining.take().unwrap_or_else(|| KeyRange::new(&self.request.key, &self.request.range_end));
         index.visit(&remaining, at, self.order, |key, version| {
-            self.walked += 1;
-            if self.selects(&version) {
-                self.read_bytes += key.len() + self.value_bytes(&version);
-                let key = if self.request.keys_only { Bytes::copy_from_slice(key) } else { Bytes::new() };
-                self.key_bytes += key.len();
-                self.found.push(SelectedVersion { version, key });
-                if self.found.len() >= self.max_results {
-                    self.is_truncated = true;
-                    return ControlFlow::Break(());
-                }
+            self.add(key, version);
+            if self.totals.keys >= self.max_results {
+                self.is_truncated = true;
+                return ControlFlow::Break(());
             }
             left -= 1;
             if left == 0 || self.key_bytes > max_key_bytes {
@@ -114,6 +120,22 @@ impl<'r> Selection<'r> {
                 };
                 false
             }
+        }
+    }
+
+    fn add(&mut self, key: &[u8], version: Version) {
+        self.walked += 1;
+        if !self.selects(&version) {
+            return;
+        }
+        let read_bytes = key.len() + self.value_bytes(&version);
+        self.totals.keys += 1;
+        self.totals.bytes += read_bytes;
+        self.totals.max_pair_bytes = self.totals.max_pair_bytes.max(read_bytes);
+        if self.keeps_found {
+            let key = if self.request.keys_only { Bytes::copy_from_slice(key) } else { Bytes::new() };
+            self.key_bytes += key.len();
+            self.found.push(SelectedVersion { version, key, read_bytes });
         }
     }
 
@@ -152,9 +174,8 @@ impl<'r> Selection<'r> {
         size_of_val(&*self.found) + self.key_bytes
     }
 
-    /// Returns the size of the keys and values that must be read for the selected versions.
-    pub(crate) fn read_bytes(&self) -> usize {
-        self.read_bytes
+    pub(super) fn totals(&self) -> Totals {
+        self.totals
     }
 
     /// Returns the selected versions in the order of the search.

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::index::Index;
-use super::revision::Revision;
-use super::row::RowKey;
 use super::{ReadSource, Selection, range_response};
 use crate::error::{Error, RequestError};
+use crate::kv::index::Index;
+use crate::kv::revision::Revision;
+use crate::kv::row::RowKey;
 use crate::shared::Shared;
 use crate::state::State;
 
@@ -45,7 +45,7 @@ impl ReadSource for InlineRead<'_> {
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
         let at = selection.revision().filter(|at| *at != self.0.revision);
-        if !selection.walk(&self.0.index, at, MAX_INLINE_KEYS) || selection.read_bytes() > MAX_INLINE_BYTES {
+        if !selection.walk(&self.0.index, at, MAX_INLINE_KEYS) || selection.totals().bytes > MAX_INLINE_BYTES {
             return Err(TOO_SLOW.into());
         }
         Ok(selection.count(&self.0.index, at))

@@ -1,0 +1,106 @@
+//! Runs a read within the member's memory for responses.
+
+use std::ops::ControlFlow;
+
+use quorate_activity::Client;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::{Error, PAGE_BYTES, ReadSize, Store, Streamed};
+use tonic::Status;
+
+use super::memory::Reservation;
+use super::{KvResponse, LARGE_BYTES, Reply};
+use crate::client::Member;
+use crate::client::kv::ranges;
+use crate::status;
+
+/// While a page is sent, it is in memory as rows, and as JSON of up to twice their size.
+const PAGE_COPIES: usize = 3;
+
+pub trait Read: Send + 'static {
+    type Response: KvResponse;
+
+    /// May reduce the read.
+    fn size(&mut self, store: &Store) -> ReadSize;
+    fn buffer(&self, store: &Store) -> Result<Self::Response, Error>;
+    fn stream(&self, store: &Store) -> Result<Streamed<Self::Response>, Error>;
+}
+
+impl Read for pb::RangeRequest {
+    type Response = pb::RangeResponse;
+
+    fn size(&mut self, store: &Store) -> ReadSize {
+        store.read_size(self)
+    }
+
+    fn buffer(&self, store: &Store) -> Result<Self::Response, Error> {
+        store.range(self)
+    }
+
+    fn stream(&self, store: &Store) -> Result<Streamed<Self::Response>, Error> {
+        store.stream_range(self)
+    }
+}
+
+impl Read for pb::TxnRequest {
+    type Response = pb::TxnResponse;
+
+    fn size(&mut self, store: &Store) -> ReadSize {
+        ranges(self).map(|range| store.read_size(range)).sum()
+    }
+
+    fn buffer(&self, store: &Store) -> Result<Self::Response, Error> {
+        store.read_txn(self)
+    }
+
+    fn stream(&self, store: &Store) -> Result<Streamed<Self::Response>, Error> {
+        store.stream_txn(self)
+    }
+}
+
+/// Reads a few cached keys on this thread.
+pub fn try_range(member: &Member, request: &pb::RangeRequest) -> Option<Reply<pb::RangeResponse>> {
+    let mut reply = Reply::from(member.store().try_range(request)?);
+    if reply.is_large() {
+        reply.reservation = Some(member.response_memory().try_reserve(PAGE_COPIES * reply.memory_bytes())?);
+    }
+    Some(reply)
+}
+
+/// Reads on a blocking thread, so that it doesn't stall client and peer traffic.
+pub async fn read<R: Read>(
+    member: &Member,
+    client: impl FnOnce() -> Client,
+    is_long: bool,
+    mut request: R,
+) -> Result<Reply<R::Response>, Status> {
+    let limiter = if is_long { member.long_reads() } else { member.short_reads() };
+    let (store, memory) = (member.store().clone(), member.response_memory().clone());
+    let buffered = limiter.run(move || {
+        let size = request.size(&store);
+        if size.buffered_bytes <= LARGE_BYTES {
+            return ControlFlow::Break(request.buffer(&store).map(Reply::from));
+        }
+        let Some(reservation) = memory.try_reserve(size.buffered_bytes + page_bytes(size)) else {
+            return ControlFlow::Continue((store, request, size));
+        };
+        ControlFlow::Break(request.buffer(&store).map(|message| reserved((message, Vec::new()), reservation, size)))
+    });
+    let reply = match buffered.await? {
+        ControlFlow::Break(reply) => reply,
+        ControlFlow::Continue((store, request, size)) => {
+            let reservation = member.response_memory().reserve(&client(), size.streamed_bytes + page_bytes(size)).await;
+            member.streamed_reads().run(move || Ok(reserved(request.stream(&store)?, reservation, size))).await?
+        }
+    };
+    reply.map_err(status::store)
+}
+
+fn reserved<R: KvResponse>((message, stored): Streamed<R>, mut reservation: Reservation, size: ReadSize) -> Reply<R> {
+    let reply = Reply { message, stored, reservation: None };
+    reservation.resize(reply.memory_bytes() + page_bytes(size));
+    Reply { reservation: Some(reservation), ..reply }
+}
+
+fn page_bytes(size: ReadSize) -> usize {
+    PAGE_COPIES * size.pair_bytes.min(PAGE_BYTES + size.max_pair_bytes)
+}

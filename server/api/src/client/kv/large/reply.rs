@@ -1,0 +1,71 @@
+//! A KV response with the memory and the snapshot that it holds.
+
+use quorate_proto::EncodedKeyValue;
+use quorate_proto::served::etcdserverpb::{self as pb, response_op::Response as Op};
+use quorate_store::StoredPairs;
+use tonic::Status;
+
+use super::memory::Reservation;
+use super::sections::{Pairs, Sections};
+use super::{KvResponse, LARGE_BYTES, MANY_PAIRS};
+use crate::client::kv::read_limiter::ReadLimiter;
+
+pub struct Reply<R> {
+    pub message: R,
+    /// For each range of a streamed read, the pairs that `message` lacks.
+    pub(super) stored: Vec<StoredPairs>,
+    pub(super) reservation: Option<Reservation>,
+}
+
+impl<R> From<R> for Reply<R> {
+    fn from(message: R) -> Self {
+        Self { message, stored: Vec::new(), reservation: None }
+    }
+}
+
+impl<R> Reply<R> {
+    pub fn map<T>(self, convert: impl FnOnce(R) -> T) -> Reply<T> {
+        Reply { message: convert(self.message), stored: self.stored, reservation: self.reservation }
+    }
+
+    pub fn stored_counts(&self) -> impl Iterator<Item = usize> {
+        self.stored.iter().map(StoredPairs::count)
+    }
+
+    pub fn stored_bytes(&self) -> usize {
+        self.stored.iter().map(StoredPairs::encoded_bytes).sum()
+    }
+}
+
+impl<R: KvResponse> Reply<R> {
+    /// Returns false if tonic may encode `message` as it is.
+    pub fn is_large(&self) -> bool {
+        !self.stored.is_empty() || self.message.pairs() > MANY_PAIRS || self.message.pair_bytes() > LARGE_BYTES
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let stored: usize = self.stored.iter().map(StoredPairs::memory_bytes).sum();
+        stored + self.message.pair_bytes() + self.message.pairs() * size_of::<EncodedKeyValue>()
+    }
+
+    /// Also returns the message with placeholders for its pairs.
+    pub(super) fn split(mut self) -> (R, Sections) {
+        let sections = self.message.take_sections(&mut self.stored.into_iter());
+        (self.message, sections.holding(self.reservation))
+    }
+}
+
+impl Reply<pb::TxnResponse> {
+    /// Returns the response with all its pairs. Only a transaction that consists of ranges has stored ones.
+    pub async fn load(mut self, reads: &ReadLimiter) -> Result<pb::TxnResponse, Status> {
+        for (operation, mut pairs) in self.message.responses.iter_mut().zip(self.stored.into_iter().map(Pairs::Stored))
+        {
+            while let Some(Op::ResponseRange(range)) = &mut operation.response
+                && let Some(page) = pairs.next_page(reads).await?
+            {
+                range.kvs.extend(page);
+            }
+        }
+        Ok(self.message)
+    }
+}

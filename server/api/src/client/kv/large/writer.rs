@@ -1,0 +1,151 @@
+//! Produces a response body as the client reads it, and ends it if the client stops reading.
+//!
+//! Each body needs a task, because a connection doesn't poll the body of a stalled stream.
+
+use std::mem;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, future};
+use quorate_activity::rate::RangePermit;
+use quorate_activity::{Client, slow};
+use quorate_proto::EncodedKeyValue;
+use quorate_telemetry::throttle::Throttle;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::Status;
+
+use super::memory::ResponseMemory;
+use super::sections::Pairs;
+use crate::client::kv::read_limiter::ReadLimiter;
+use crate::coop;
+
+/// An ended response leaves up to three frames with its connection.
+const FRAME_BYTES: usize = 64 << 10;
+/// How long a client may read no frame while other reads wait for memory, and otherwise.
+const CONTENDED_STALL: Duration = Duration::from_secs(30);
+const MAX_STALL: Duration = Duration::from_mins(5);
+
+static STALL_WARNINGS: LazyLock<Throttle> = LazyLock::new(Throttle::default);
+
+pub type Frames = BoxStream<'static, Result<Bytes, Status>>;
+
+/// The client of a large response, and what sending it needs.
+pub struct Recipient {
+    pub client: Client,
+    pub memory: ResponseMemory,
+    pub page_reads: ReadLimiter,
+    pub _permit: Option<RangePermit>,
+}
+
+pub struct Writer {
+    recipient: Recipient,
+    frame: Vec<u8>,
+    sender: mpsc::Sender<Bytes>,
+}
+
+impl Recipient {
+    /// Returns what `write` has flushed, followed by its error.
+    pub fn send<F>(self, write: impl FnOnce(Writer) -> F) -> Frames
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let (sender, frames) = mpsc::channel(1);
+        let task = tokio::spawn(write(Writer { recipient: self, frame: Vec::new(), sender }).boxed());
+        let error = stream::once(AbortOnDropHandle::new(task)).filter_map(|result| {
+            future::ready(result.unwrap_or_else(|error| Err(Status::internal(error.to_string()))).err().map(Err))
+        });
+        coop::with_yields(ReceiverStream::new(frames), FRAME_BYTES).map(Ok).chain(error).boxed()
+    }
+}
+
+impl Writer {
+    /// Returns `None` at the end.
+    pub async fn next_page(&self, pairs: &mut Pairs) -> Result<Option<Vec<EncodedKeyValue>>, Status> {
+        pairs.next_page(&self.recipient.page_reads).await
+    }
+
+    pub async fn write(&mut self, mut data: &[u8]) -> Result<(), Status> {
+        loop {
+            let room = FRAME_BYTES - self.frame.len();
+            let (part, rest) = data.split_at(room.min(data.len()));
+            self.frame.reserve_exact(room);
+            self.frame.extend_from_slice(part);
+            if rest.is_empty() {
+                return Ok(());
+            }
+            self.flush().await?;
+            data = rest;
+        }
+    }
+
+    pub async fn flush(&mut self) -> Result<(), Status> {
+        let (Recipient { client, memory, .. }, started) = (&self.recipient, Instant::now());
+        loop {
+            if let Ok(slot) = timeout(CONTENDED_STALL, self.sender.reserve()).await {
+                slot.map_err(|_| Status::cancelled("context canceled"))?.send(mem::take(&mut self.frame).into());
+                return Ok(());
+            }
+            if memory.usage().waiting_reads > 0 || started.elapsed() >= MAX_STALL {
+                break;
+            }
+        }
+        memory.count_stall();
+        if STALL_WARNINGS.allows() {
+            let (remote, user) = (slow::remote(client), slow::user(client));
+            tracing::warn!(remote, user, "ending a large response, because its client has stopped reading");
+        }
+        Err(Status::unavailable("etcdserver: the client has stopped reading the response"))
+    }
+}
+
+#[cfg(test)]
+impl Recipient {
+    pub fn for_test() -> Self {
+        let memory = ResponseMemory::new(100);
+        Self { client: Client::default(), memory, page_reads: ReadLimiter::long(), _permit: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::TryStreamExt;
+
+    use super::*;
+
+    /// Starts a response of ten frames that holds the whole pool.
+    async fn start() -> (ResponseMemory, Frames) {
+        let recipient = Recipient::for_test();
+        let memory = recipient.memory.clone();
+        let reservation = memory.reserve(&Client::default(), 100).await;
+        let frames = recipient.send(async move |mut writer| {
+            let _reservation = reservation;
+            writer.write(&vec![0; 10 * FRAME_BYTES]).await?;
+            writer.flush().await
+        });
+        (memory, frames)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_response_makes_room_for_waiting_read() {
+        let ((memory, frames), started) = (start().await, Instant::now());
+        memory.reserve(&Client::default(), 1).await;
+        assert_eq!(started.elapsed().as_secs(), CONTENDED_STALL.as_secs());
+        assert_eq!(frames.try_collect::<Vec<_>>().await.unwrap_err().code(), tonic::Code::Unavailable);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn uncontended_response_ends_only_after_longest_stall() {
+        let (memory, mut frames) = start().await;
+        for _ in 0..3 {
+            tokio::time::sleep(MAX_STALL - CONTENDED_STALL).await;
+            frames.next().await.unwrap().unwrap();
+        }
+        tokio::time::sleep(MAX_STALL + CONTENDED_STALL).await;
+        assert_eq!((memory.usage().streamed_bytes, memory.usage().stalled_responses), (0, 1));
+    }
+}
