@@ -11,8 +11,9 @@ use super::request::Description;
 use crate::client::auth::Credentials;
 use crate::client::member::Member;
 
-/// A request is expensive if its ranges read more keys than this.
+/// A request is expensive if its ranges read more than either of these.
 const EXPENSIVE_KEYS: usize = 100;
+const EXPENSIVE_BYTES: usize = 4 << 20;
 /// Slows down clients that retry at once. Their refusals would otherwise use as much CPU as their requests.
 const REFUSAL_DELAY: Duration = Duration::from_millis(200);
 
@@ -68,15 +69,15 @@ async fn is_expensive(member: &Member, request: &Description) -> Result<bool, St
     if request.scans.is_empty() {
         return Ok(false);
     }
-    if let [(range, limit)] = &request.scans[..]
-        && let Some(count) = member.store().try_count(&range.key, &range.range_end)
-    {
-        return Ok(count.min(*limit) > EXPENSIVE_KEYS);
-    }
-    let scans = request.scans.clone();
-    let count = move |store: &Store| {
-        let counts = scans.iter().map(|(range, limit)| store.count(&range.key, &range.range_end).min(*limit));
-        counts.sum::<usize>()
+    let (store, scans) = (member.store().clone(), request.scans.clone());
+    let measure = move || {
+        let (mut keys, mut bytes) = (0, 0);
+        scans.into_iter().any(|mut scan| {
+            scan.limit = scan.limit.min(EXPENSIVE_KEYS as i64 + 1);
+            let size = store.read_size(&scan);
+            (keys, bytes) = (keys + size.pairs, bytes + size.pair_bytes);
+            keys > EXPENSIVE_KEYS || bytes > EXPENSIVE_BYTES
+        })
     };
-    Ok(member.read_store(count).await? > EXPENSIVE_KEYS)
+    member.short_reads().run(measure).await
 }

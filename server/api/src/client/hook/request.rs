@@ -19,8 +19,8 @@ use crate::client::kv::check;
 #[derive(Default)]
 pub struct Description {
     pub(super) call: Call,
-    /// Ranges that are read key by key, each with the number of keys at which it stops.
-    pub(super) scans: Vec<(KeyRange, usize)>,
+    /// Ranges that are read key by key. Each one's limit is the number of keys at which it stops.
+    pub(super) scans: Vec<pb::RangeRequest>,
     pub(super) revokes_lease: bool,
     pub(super) acquires_lock: bool,
     branches: Branches,
@@ -75,11 +75,12 @@ impl Description {
         };
     }
 
-    fn read(&mut self, key: &[u8], range_end: &[u8], max_keys: usize) {
+    /// Returns the scan, unless one key is read.
+    fn read(&mut self, key: &[u8], range_end: &[u8]) -> Option<&mut pb::RangeRequest> {
         self.access(Access::Read, key, range_end);
-        if !range_end.is_empty() {
-            self.scans.extend(self.call.keys.last().map(|range| (range.clone(), max_keys)));
-        }
+        let KeyRange { key, range_end, .. } = self.call.keys.last().filter(|_| !range_end.is_empty())?.clone();
+        self.scans.push(pb::RangeRequest { key, range_end, limit: i64::MAX, keys_only: true, ..Default::default() });
+        self.scans.last_mut()
     }
 
     fn put(&mut self, key: &[u8], lease: i64) {
@@ -91,7 +92,7 @@ impl Description {
 
     fn txn(&mut self, txn: &pb::TxnRequest) -> Branches {
         for compare in &txn.compare {
-            self.read(&compare.key, &compare.range_end, usize::MAX);
+            self.read(&compare.key, &compare.range_end);
         }
         [&txn.success, &txn.failure].map(|operations| {
             let (start, mut nested) = (self.call.keys.len(), Vec::new());
@@ -163,8 +164,11 @@ macro_rules! describe {
 }
 
 describe! { |request, to|
-    pb::RangeRequest => to.read(&request.key, &request.range_end, check::max_scanned_keys(request)),
-    insight::UsageRequest => to.read(&request.prefix, &prefix_end(&request.prefix), usize::MAX),
+    pb::RangeRequest => if let Some(scan) = to.read(&request.key, &request.range_end) {
+        scan.limit = check::max_scanned_keys(request).try_into().unwrap_or(i64::MAX);
+        (scan.revision, scan.keys_only) = (request.revision, request.keys_only || request.count_only);
+    },
+    insight::UsageRequest => to.read(&request.prefix, &prefix_end(&request.prefix)),
     pb::PutRequest => to.put(&request.key, request.lease),
     pb::DeleteRangeRequest => to.access(Access::Delete, &request.key, &request.range_end),
     pb::TxnRequest => {
