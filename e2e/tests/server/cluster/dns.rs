@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use quorate_e2e::binaries::Flavour;
 use quorate_e2e::certs::CertSpec;
 use quorate_e2e::chaos::Cluster;
 use quorate_e2e::environment::machines::{NAME_SERVER, PEER_PORT, client_address};
@@ -81,16 +82,14 @@ async fn restarting_member_looks_up_peers_together_with_own_name() {
 #[tokio::test]
 #[ignore = "needs root, tools"]
 async fn member_is_swapped_while_etcd_looks_up_its_sans_one_at_a_time() {
-    let mut cluster = deploy("etcd-leader tls").await;
-    // Only etcd is left to respond.
-    cluster.stop(1).await.unwrap();
+    let mut cluster = Cluster::prepare(&"tls".parse().unwrap(), &Flavour::Upstream.etcd().unwrap()).await.unwrap();
+    cluster.bootstrap().await.unwrap();
+    cluster.server = Flavour::under_test().etcd().unwrap();
     let names =
         ["m0.example.test", "m1.example.test", "alias.example.test", "m2.example.test"].map(String::from).into();
     cluster.ca.sign("peer-m2", &CertSpec { names, ..CertSpec::local("peer") }).unwrap();
     cluster.name_server.set_latency(Some(Duration::from_millis(600)));
     cluster.swap(2).await.unwrap();
-    let member = &mut cluster.machines.member_mut(2).unwrap().process;
-    member.wait_for_log("ready to serve client requests").await.unwrap();
     cluster.wait_until_healthy(2).await.unwrap();
 }
 
