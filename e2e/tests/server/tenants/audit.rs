@@ -122,7 +122,7 @@ async fn audit_log_has_every_kind_of_request_but_no_values_or_passwords() {
     let text = fs::read_to_string(path).unwrap();
     assert!(text.is_ascii() && [SECRET, SECRET_BASE64, token, "\x1b"].iter().all(|bad| !text.contains(bad)), "{text}");
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(lines.iter().all(|line| line["address"].is_string()), "{text}");
+    assert!(lines.iter().all(|line| line["address"].is_string() || line["method"] == "AuditLog"), "{text}");
     let key = |access: &str, key: &str| json!({"access": access, "key": key});
     let binary = json!({"access": "delete", "key": "\u{fffd}", "key_base64": "/w=="});
     for fields in [
@@ -146,12 +146,14 @@ async fn member_refuses_only_writes_while_its_audit_log_fails() {
     let path = cluster.dir().join("audit.log");
     cluster.member(0).flag(format!("--audit-log-path={}", path.display()));
     cluster.launch_all().await.unwrap();
-    // The writer is idle until the first request.
-    fs::remove_file(&path).unwrap();
-    fs::create_dir(&path).unwrap();
-
     let mut client = cluster.client().await.unwrap();
     let lease = client.lease_grant(600, None).await.unwrap().id();
+    // The writer is idle after an acknowledged write.
+    fs::rename(&path, cluster.dir().join("audit-2000-01-01T00-00-00.000.log")).unwrap();
+    fs::create_dir(&path).unwrap();
+
+    let unrecorded = client.put("k", "", None).await.unwrap_err();
+    assert!(unrecorded.to_string().contains("has taken effect"), "{unrecorded}");
     let refused = async || Ok(Check::from_result(client.put("k", "", None).await.err().ok_or("accepted")));
     let refusal = wait::until("a refusal", TIMEOUT, refused).await.unwrap();
     assert!(refusal.to_string().contains("--audit-log-path"), "{refusal}");
@@ -168,4 +170,30 @@ async fn member_refuses_only_writes_while_its_audit_log_fails() {
     for revision in 2..=last {
         assert_has(&records, json!({"method": "Put", "revision": revision}));
     }
+}
+
+#[tokio::test]
+async fn acknowledged_write_survives_kill_and_search_reports_gaps() {
+    let builder = Cluster::builder(Flavour::Quorate, 1).flag("--audit-log-on-failure=refuse");
+    let mut cluster = builder.flag("--audit-log-maxsize=1").flag("--audit-log-maxbackup=1").prepare().unwrap();
+    let path = cluster.dir().join("audit.log");
+    cluster.member(0).flag(format!("--audit-log-path={}", path.display()));
+    cluster.launch_all().await.unwrap();
+    cluster.member(0).terminate().await.unwrap();
+    cluster.launch_all().await.unwrap();
+    let ctl = etcdctl(cluster.member(0));
+    assert!(search(&ctl, &["last"]).await.is_empty());
+
+    cluster.client().await.unwrap().put("last", "", None).await.unwrap();
+    cluster.kill_all().unwrap();
+    cluster.launch_all().await.unwrap();
+    let shown = ctl.run(&["audit", "last"]).await.unwrap();
+    assert!(shown.stdout.contains("put last") && shown.stderr.contains("without closing"), "{shown:?}");
+
+    let mut client = cluster.client().await.unwrap();
+    for _ in 0..30 {
+        client.put(vec![b'k'; 90_000], "", None).await.unwrap();
+    }
+    let shown = ctl.run(&["audit", "last"]).await.unwrap();
+    assert!(shown.stdout.is_empty() && shown.stderr.contains("oldest audit log file begins at"), "{shown:?}");
 }

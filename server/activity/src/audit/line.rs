@@ -11,6 +11,7 @@ use quorate_format::prefix_end;
 use quorate_proto::go_status::code_name;
 use quorate_proto::insight as pb;
 use serde::Deserialize;
+use tonic::Code;
 
 use crate::{Access, Call, KeyRange, Kind};
 
@@ -20,13 +21,21 @@ pub(super) const MAX_BYTES: usize = 1 << 20;
 const MAX_KEYS_BYTES: usize = 96 << 10;
 /// Limit for a name or an error.
 const MAX_TEXT_BYTES: usize = 2 << 10;
+/// Replaces both limits for a refused request. Anybody can send those, and long lines would rotate the log away.
+const MAX_REFUSED_BYTES: usize = 512;
 /// What a key counts in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 16;
 
 /// Returns a line with its newline. Lines sort by time, because they start with it.
 pub(super) fn encode(time: Timestamp, member: &str, call: &Call) -> String {
     let Call { client, outcome, .. } = call;
-    let mut line = Encoder { json: String::with_capacity(512), is_truncated: false };
+    let (max_keys_bytes, max_text_bytes) = match outcome.code {
+        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
+            (MAX_REFUSED_BYTES, MAX_REFUSED_BYTES)
+        }
+        _ => (MAX_KEYS_BYTES, MAX_TEXT_BYTES),
+    };
+    let mut line = Encoder { json: String::with_capacity(512), max_keys_bytes, max_text_bytes, is_truncated: false };
     // Writing to a `String` can't fail.
     let _ = write!(line.json, "{{\"time\":\"{time:.6}\"");
     line.text("member", member);
@@ -58,6 +67,8 @@ pub(super) fn encode(time: Timestamp, member: &str, call: &Call) -> String {
 
 struct Encoder {
     json: String,
+    max_keys_bytes: usize,
+    max_text_bytes: usize,
     is_truncated: bool,
 }
 
@@ -83,8 +94,8 @@ impl Encoder {
     }
 
     fn text(&mut self, name: &str, text: &str) {
-        self.is_truncated |= text.len() > MAX_TEXT_BYTES;
-        self.string(name, &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]);
+        self.is_truncated |= text.len() > self.max_text_bytes;
+        self.string(name, &text[..text.floor_char_boundary(self.max_text_bytes)]);
     }
 
     fn bytes(&mut self, name: &str, bytes: &[u8]) {
@@ -101,11 +112,11 @@ impl Encoder {
         let mut bytes = 0;
         let fitting = keys.iter().take_while(|range| {
             bytes += range.key.len() + range.range_end.len() + KEY_OVERHEAD_BYTES;
-            bytes <= MAX_KEYS_BYTES
+            bytes <= self.max_keys_bytes
         });
         let (listed, rest) = keys.split_at(fitting.count());
         self.is_truncated |= !rest.is_empty();
-        let covers = [Access::Read, Access::Put, Access::Delete].map(|access| cover(rest, access));
+        let covers = [Access::Read, Access::Put, Access::Delete].map(|access| cover(rest, access, self.max_text_bytes));
         self.json.push_str(",\"keys\":[");
         for (at, range) in listed.iter().chain(covers.iter().flatten()).enumerate() {
             self.json.extend([if at == 0 { "" } else { "," }, "{\"access\":\"", access_name(range.access), "\""]);
@@ -119,9 +130,9 @@ impl Encoder {
 
 /// Returns one range with short ends that contains all `keys` with this access, so that no request can hide a key from
 /// the search by its size.
-fn cover(keys: &[KeyRange], access: Access) -> Option<KeyRange> {
+fn cover(keys: &[KeyRange], access: Access, max_end_bytes: usize) -> Option<KeyRange> {
     let keys = keys.iter().filter(|range| range.access == access);
-    let shorten = |key: &Bytes| key.slice(..key.len().min(MAX_TEXT_BYTES));
+    let shorten = |key: &Bytes| key.slice(..key.len().min(max_end_bytes));
     let key = shorten(keys.clone().map(|range| &range.key).min()?);
     let range_end = match keys.clone().find(|range| *range.range_end == [0]) {
         Some(open) => open.range_end.clone(),
@@ -265,6 +276,13 @@ mod tests {
             record.keys[2],
             pb::AuditedRange { access: "delete".into(), key: "b".into(), range_end: "y".into() }
         );
+    }
+
+    #[test]
+    fn refused_request_gets_short_line() {
+        let mut call = deletion(vec![0xff; 90_000], 0);
+        call.outcome.code = Code::PermissionDenied;
+        assert!(encode(Timestamp::UNIX_EPOCH, "m", &call).len() < 5000);
     }
 
     proptest! {

@@ -3,10 +3,11 @@
 //! - [`filter`] selects requests, and [`mod@line`] encodes each as JSON.
 //! - [`writer`] queues the lines, and a thread appends them to the [`output`].
 //! - [`recent`] keeps deletions and administrative changes in memory, even without a log.
-//! - [`search`] reads both, newest first. [`files`] reads the log backwards.
+//! - [`search`] reads both, newest first. [`files`] reads the log backwards, and [`gaps`] finds what it lacks.
 
 mod files;
 mod filter;
+mod gaps;
 mod line;
 mod output;
 mod recent;
@@ -16,21 +17,42 @@ mod writer;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use filter::Filter;
+use gaps::Marker;
 use jiff::Timestamp;
 use output::Output;
 use quorate_config::{AuditLog, Config};
 use quorate_telemetry::metrics::Metrics;
 use recent::{Category, Recent};
 pub use search::{Query, SEARCH_TIMEOUT};
-use tonic::Status;
-use writer::{OnFull, Writer};
+use tonic::{Code, Status};
+use writer::{OnFull, STALL_TIMEOUT, Writer};
 
 use crate::{Call, Kind};
 
+/// A member also starts while its log is stalled.
+const START_TIMEOUT: Duration = Duration::from_secs(1);
 const REFUSAL: &str = "etcdserver: this member refuses writes because it cannot write its audit log; check the disk of \
                        --audit-log-path, or use another member";
+const UNRECORDED: &str = "etcdserver: the request has taken effect, but this member cannot write its audit log; check the \
+                          disk of --audit-log-path";
+
+/// The [`Call::path`] of a revocation that no client has requested.
+pub const LEASE_EXPIRY: &str = "LeaseExpiry";
+
+/// A line that must be written before its request is acknowledged. It has no number if the log is closed.
+pub struct PendingLine(Arc<Writer>, Option<u64>);
+
+impl PendingLine {
+    pub async fn written(self) -> Result<(), Status> {
+        match self.1 {
+            Some(number) if self.0.wait_for(number, STALL_TIMEOUT).await => Ok(()),
+            _ => Err(Status::unavailable(UNRECORDED)),
+        }
+    }
+}
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot open {} of --audit-log-path", path.display())]
@@ -59,9 +81,21 @@ struct Log {
 
 impl Audit {
     pub fn open(config: &Config, metrics: &Arc<Metrics>) -> Result<Self, Error> {
-        let open = |log: &AuditLog| Log::open(log, metrics).map_err(|source| Error { path: log.path.clone(), source });
+        let open = |log: &AuditLog| {
+            Log::open(log, &config.name, metrics).map_err(|source| Error { path: log.path.clone(), source })
+        };
         let log = config.audit_log.as_ref().map(open).transpose()?;
         Ok(Self { member: config.name.clone(), log, ..Self::default() })
+    }
+
+    /// Marks the member's start. Without that line, a search wouldn't notice a crash before the first batch.
+    pub async fn start(&self, is_restart: bool) {
+        let marker = if is_restart { Marker::Restart } else { Marker::FirstStart };
+        if let Some(Log { writer, .. }) = &self.log
+            && let Some(number) = writer.push(&marker.line(Timestamp::now(), &self.member), OnFull::Keep)
+        {
+            writer.wait_for(number, START_TIMEOUT).await;
+        }
     }
 
     pub fn has_log(&self) -> bool {
@@ -81,20 +115,20 @@ impl Audit {
     }
 
     /// Records a finished call. Never waits for the disk.
-    pub fn record(&self, call: &Call) {
+    pub fn record(&self, call: &Call) -> Option<PendingLine> {
         let log = self.log.as_ref().filter(|log| log.filter.logs(call));
         let category = Category::of(call);
         if log.is_none() && category.is_none() {
-            return;
+            return None;
         }
         let line = line::encode(Timestamp::now(), &self.member, call);
-        if let Some(log) = log {
-            let is_admitted_write = log.guards(call) && call.outcome.error != REFUSAL;
-            log.writer.push(&line, if is_admitted_write { OnFull::Keep } else { OnFull::Drop });
-        }
         if let Some(category) = category {
-            self.recent.push(category, line.into());
+            self.recent.push(category, line.as_str().into());
         }
+        let log = log?;
+        let is_admitted_write = log.guards(call) && call.outcome.error != REFUSAL && call.path != LEASE_EXPIRY;
+        let number = log.writer.push(&line, if is_admitted_write { OnFull::Keep } else { OnFull::Drop });
+        (is_admitted_write && call.outcome.code == Code::Ok).then(|| PendingLine(log.writer.clone(), number))
     }
 
     /// Writes the queued lines and stops the writer. Blocks, but gives up on a stalled disk.
@@ -106,7 +140,7 @@ impl Audit {
 }
 
 impl Log {
-    fn open(config: &AuditLog, metrics: &Arc<Metrics>) -> io::Result<Self> {
+    fn open(config: &AuditLog, member: &str, metrics: &Arc<Metrics>) -> io::Result<Self> {
         let output = Output::open(config)?;
         Ok(Self {
             filter: Filter {
@@ -116,7 +150,7 @@ impl Log {
             },
             refuses_writes: config.refuses_writes,
             file: output.file(),
-            writer: Writer::start(output, metrics)?,
+            writer: Writer::start(output, member, metrics)?,
             metrics: metrics.clone(),
         })
     }
@@ -131,10 +165,8 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::time::Duration;
 
     use bytes::Bytes;
-    use tonic::Code;
 
     use super::*;
     use crate::{Access, KeyRange, Outcome};
@@ -156,7 +188,7 @@ mod tests {
     }
 
     pub(super) fn open(config: &AuditLog) -> Audit {
-        Audit { log: Some(Log::open(config, &Arc::new(Metrics::new(false))).unwrap()), ..Audit::default() }
+        Audit { log: Some(Log::open(config, "m", &Arc::new(Metrics::new(false))).unwrap()), ..Audit::default() }
     }
 
     #[test]
@@ -193,6 +225,7 @@ mod tests {
             audit.admit(&admitted).unwrap();
             let text = fs::read_to_string(&path).unwrap();
             assert_eq!(text.contains("admitted"), refuses_writes);
+            assert!(text.contains("dropped lines"));
             assert_eq!(text.lines().count() as u64, log.metrics.audit.written.get());
         }
     }

@@ -18,6 +18,7 @@ const MAX_BYTES_PER_CATEGORY: usize = 1 << 20;
 pub(super) enum Category {
     OneKey,
     ManyKeys,
+    Expiry,
     Admin,
     /// Failed administrative changes, and deletions that may have taken effect despite their error.
     Failed,
@@ -26,6 +27,7 @@ pub(super) enum Category {
 impl Category {
     pub(super) fn of(call: &Call) -> Option<Self> {
         match (call.kind, call.outcome.code, call.outcome.deleted) {
+            (Kind::Delete, ..) if call.path == super::LEASE_EXPIRY => Some(Self::Expiry),
             (Kind::Delete, Code::Ok, 1) => Some(Self::OneKey),
             (Kind::Delete, Code::Ok, 2..) => Some(Self::ManyKeys),
             (Kind::Admin, Code::Ok, _) => Some(Self::Admin),
@@ -38,7 +40,7 @@ impl Category {
 }
 
 #[derive(Default)]
-pub(super) struct Recent(Mutex<[Ring; 4]>);
+pub(super) struct Recent(Mutex<[Ring; 5]>);
 
 #[derive(Default)]
 struct Ring {

@@ -13,6 +13,7 @@ use tokio::sync::Mutex;
 use tonic::Status;
 
 use super::filter::{Filter, allows};
+use super::gaps::{self, Gaps};
 use super::{Audit, files, line};
 
 /// A member responds within this time even if its disk is stuck.
@@ -94,15 +95,16 @@ impl Audit {
             let work = move || {
                 // The thread holds the turn, because a stuck disk makes it outlive the request.
                 let _turn = turn;
-                (read(&mut scan), scan.found)
+                let failure = read(&mut scan).err();
+                (scan.gaps.into_reasons().into_iter().chain(failure).collect(), scan.found)
             };
             tokio::task::spawn_blocking(work).await.ok()
         };
         let finished = tokio::time::timeout(SEARCH_TIMEOUT, scanning).await.ok().flatten();
-        let (result, mut found) = finished.unwrap_or_else(|| {
-            (Err("it is busy with other searches, or its disk is stuck; try again".to_owned()), Default::default())
+        let (reasons, mut found) = finished.unwrap_or_else(|| {
+            (vec!["it is busy with other searches, or its disk is stuck; try again".to_owned()], Default::default())
         });
-        found.missing.extend(result.err().map(|reason| pb::MissingMember { name: self.member.clone(), reason }));
+        found.missing.extend(reasons.into_iter().map(|reason| pb::MissingMember { name: self.member.clone(), reason }));
         found
     }
 }
@@ -180,11 +182,12 @@ struct Scan {
     query: Arc<Query>,
     found: pb::AuditResponse,
     found_bytes: usize,
+    gaps: Gaps,
 }
 
 impl Scan {
     fn new(query: Arc<Query>) -> Self {
-        Self { query, found: pb::AuditResponse::default(), found_bytes: 0 }
+        Self { gaps: Gaps::since(query.since_unix_ms), query, found: pb::AuditResponse::default(), found_bytes: 0 }
     }
 
     fn read_files(&mut self, path: &Path, deadline: Instant) -> Result<(), String> {
@@ -195,8 +198,11 @@ impl Scan {
                 result = Err(format!("the search timed out at {reached:.0}; read its files for older records"));
                 return ControlFlow::Break(());
             }
-            if self.may_match(block) {
-                block.lines().rev().try_for_each(|line| self.visit(line))?;
+            if self.may_match(block) || self.gaps.needs(block) {
+                for line in block.lines().rev() {
+                    self.gaps.visit(line);
+                    self.visit(line)?;
+                }
             }
             let oldest = block.lines().find_map(line::decode);
             reached = oldest.and_then(|record| Timestamp::from_microsecond(record.unix_us).ok()).unwrap_or(reached);
@@ -204,6 +210,9 @@ impl Scan {
             if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         files::read_backwards(path, visit).map_err(|error| format!("it cannot read its audit log: {error}"))?;
+        if result.is_ok() && !self.found.more {
+            self.gaps.end(reached);
+        }
         result
     }
 
@@ -213,6 +222,7 @@ impl Scan {
 
     fn visit(&mut self, line: &str) -> ControlFlow<()> {
         if self.may_match(line)
+            && !gaps::has_marker(line)
             && let Some(record) = line::decode(line).and_then(|record| self.query.select(record))
         {
             self.found_bytes += line.len();

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, mem, thread};
 
+use jiff::Timestamp;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use quorate_telemetry::metrics::{self, Metrics, set_counter};
+use tokio::sync::watch;
 
+use super::gaps::Marker;
 use super::output::Output;
 
 /// About 35,000 lines. The batch that is being written can be as large.
@@ -17,7 +20,7 @@ const BATCH_BYTES: usize = 256 << 10;
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The disk counts as stuck if one batch takes longer.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What happens to a line if the queue is full.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,6 +34,9 @@ pub(super) struct Writer {
     state: Mutex<State>,
     has_work: Condvar,
     has_written: Condvar,
+    /// A copy of [`State::written`] for tasks.
+    written: watch::Sender<u64>,
+    member: String,
     metrics: metrics::Audit,
 }
 
@@ -45,16 +51,29 @@ struct State {
     writing_since: Option<Instant>,
     has_failed: bool,
     is_dropping: bool,
+    /// Whether the last lines were dropped, and need a marker.
+    has_gap: bool,
+    /// Whether [`Marker::Stop`] is queued. It must stay the last line.
+    is_closing: bool,
     is_closed: bool,
+}
+
+impl State {
+    fn append(&mut self, line: &str) {
+        self.lines.extend_from_slice(line.as_bytes());
+        self.queued += 1;
+    }
 }
 
 impl Writer {
     /// Starts the thread, which runs until [`Self::close`].
-    pub(super) fn start(output: Output, metrics: &Metrics) -> io::Result<Arc<Self>> {
+    pub(super) fn start(output: Output, member: &str, metrics: &Metrics) -> io::Result<Arc<Self>> {
         let writer = Arc::new(Self {
             state: Mutex::default(),
             has_work: Condvar::new(),
             has_written: Condvar::new(),
+            written: watch::Sender::new(0),
+            member: member.to_owned(),
             metrics: metrics.audit.clone(),
         });
         let (running, observed) = (writer.clone(), writer.clone());
@@ -72,25 +91,48 @@ impl Writer {
             || state.writing_since.is_some_and(|start| start.elapsed() > STALL_TIMEOUT)
     }
 
-    pub(super) fn push(&self, line: &str, on_full: OnFull) {
+    /// Returns the line's number, unless it is dropped.
+    pub(super) fn push(&self, line: &str, on_full: OnFull) -> Option<u64> {
         let mut state = self.state.lock();
         let before = state.lines.len();
+        if state.is_closing {
+            return None;
+        }
         if before >= MAX_QUEUE_BYTES && on_full == OnFull::Drop {
             self.metrics.dropped.inc();
+            state.has_gap = true;
             if !mem::replace(&mut state.is_dropping, true) {
                 drop(state);
                 tracing::warn!(
                     "dropping audit log lines because the queue is full; check the disk of --audit-log-path"
                 );
             }
-            return;
+            return None;
         }
-        state.lines.extend_from_slice(line.as_bytes());
-        state.queued += 1;
+        self.mark_gap(&mut state);
+        state.append(line);
         // A wake-up costs more than a line, so only the start and the end of a batch cause one.
         if before == 0 || (before < BATCH_BYTES && state.lines.len() >= BATCH_BYTES) {
             self.has_work.notify_one();
         }
+        Some(state.queued)
+    }
+
+    fn mark_gap(&self, state: &mut State) {
+        if mem::take(&mut state.has_gap) {
+            state.append(&Marker::Dropped.line(Timestamp::now(), &self.member));
+        }
+    }
+
+    /// Writes the lines up to `number` without delay. Returns whether that succeeds in time.
+    pub(super) async fn wait_for(&self, number: u64, timeout: Duration) -> bool {
+        {
+            let mut state = self.state.lock();
+            state.awaited = state.awaited.max(number);
+        }
+        self.has_work.notify_one();
+        let mut written = self.written.subscribe();
+        tokio::time::timeout(timeout, written.wait_for(|written| *written >= number)).await.is_ok()
     }
 
     /// Waits until the lines that are queued now are written. Returns how many of them aren't.
@@ -104,6 +146,11 @@ impl Writer {
     }
 
     pub(super) fn close(&self) {
+        let mut state = self.state.lock();
+        self.mark_gap(&mut state);
+        state.append(&Marker::Stop.line(Timestamp::now(), &self.member));
+        state.is_closing = true;
+        drop(state);
         let lines = self.flush(STALL_TIMEOUT);
         if lines > 0 {
             tracing::error!(lines, "audit log lines are lost because the member stops while the log is stalled");
@@ -122,6 +169,7 @@ impl Writer {
             if state.is_closed {
                 return;
             }
+            self.mark_gap(&mut state);
             mem::swap(&mut batch, &mut state.lines);
             let end = state.queued;
             state.is_dropping = false;
@@ -143,6 +191,7 @@ impl Writer {
             state.written = end;
             set_counter(&self.metrics.written, end);
             self.has_written.notify_all();
+            self.written.send_replace(end);
             batch.shrink_to(4 * BATCH_BYTES);
         }
     }
@@ -159,7 +208,7 @@ mod tests {
     fn stuck_output_blocks_nobody_and_each_line_is_written_or_counted() {
         let (reader, pipe) = io::pipe().unwrap();
         let metrics = Metrics::new(false);
-        let writer = Writer::start(Output::Stream(OwnedFd::from(pipe).into()), &metrics).unwrap();
+        let writer = Writer::start(Output::Stream(OwnedFd::from(pipe).into()), "m", &metrics).unwrap();
         let line = "x".repeat(9_999) + "\n";
         for _ in 0..3000 {
             writer.push(&line, OnFull::Drop);

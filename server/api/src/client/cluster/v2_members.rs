@@ -96,7 +96,10 @@ async fn record(State(member): State<Member>, request: axum::extract::Request, n
         code => Err(Status::unknown(code.to_string())),
     };
     call.observe(result.as_ref());
-    response
+    match call.finish().await {
+        Ok(()) => response,
+        Err(status) => error_response(&member, StatusCode::SERVICE_UNAVAILABLE, status.message()),
+    }
 }
 
 /// Checks the caller's permission. As over gRPC, all users may list the members, but only administrators may change

@@ -28,6 +28,7 @@ macro_rules! unary {
         call.may_be_slow = true;
         let result = $hooked.service.$method(&call.credentials, $request).await$(.map($to_reply))?;
         call.observe_reply(&result);
+        call.finish().await?;
         let reply = result?;
         if reply.is_large() { Box::pin(large::respond(reply, call.recipient())).await } else { Ok(Response::new(reply.message)) }
     }};

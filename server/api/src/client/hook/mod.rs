@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use quorate_activity::audit::Audit;
+use quorate_activity::audit::{Audit, PendingLine};
 use quorate_activity::holders::Holders;
 use quorate_activity::rate::{RangePermit, RateLimiter};
 use quorate_activity::top::Top;
@@ -134,18 +134,26 @@ impl PendingCall {
     fn is_slow(&self) -> bool {
         self.may_be_slow && self.started.elapsed() > self.member.limits().slow_call
     }
-}
 
-impl Drop for PendingCall {
-    fn drop(&mut self) {
-        let is_slow = self.is_slow();
-        if !self.is_recorded && !is_slow {
-            return;
+    /// Records the request. In the audit log's `refuse` mode, a write then waits for its line.
+    pub async fn finish(&mut self) -> Result<(), Status> {
+        match self.record() {
+            Some(line) => Box::pin(line.written()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Only the first call has an effect.
+    fn record(&mut self) -> Option<PendingLine> {
+        let (is_slow, was_recorded) = (self.is_slow(), self.is_recorded);
+        (self.may_be_slow, self.is_recorded) = (false, false);
+        if !was_recorded && !is_slow {
+            return None;
         }
         let (hook, call) = (self.member.hook(), &mut self.request.call);
         call.outcome.latency = self.started.elapsed();
         // At the start, this member may not yet have applied the client's login.
-        if !self.is_recorded || (call.client.user.is_none() && self.credentials.token.is_some()) {
+        if !was_recorded || (call.client.user.is_none() && self.credentials.token.is_some()) {
             call.client = self.member.client(&self.credentials);
         }
         if is_slow {
@@ -157,10 +165,16 @@ impl Drop for PendingCall {
         if matches!(call.outcome.code, Code::Cancelled | Code::Unavailable) {
             call.keys.append(&mut self.revoked.ranges);
         }
-        hook.audit.record(call);
         if matches!(call.kind, Kind::Lease | Kind::Renewal) || self.request.revokes_lease || self.request.acquires_lock
         {
             hook.holders.record(call);
         }
+        hook.audit.record(call)
+    }
+}
+
+impl Drop for PendingCall {
+    fn drop(&mut self) {
+        self.record();
     }
 }

@@ -29,7 +29,7 @@ async fn unary<T: Summarize>(mut call: PendingCall, handler: Handler<'_, T>) -> 
     call.may_be_slow = true;
     let result = handler.await;
     call.observe(result.as_ref().map(Response::get_ref));
-    result
+    call.finish().await.and(result)
 }
 
 /// Serves an RPC that is recorded when its response stream ends.
