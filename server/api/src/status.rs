@@ -218,7 +218,14 @@ pub fn not_for_learner() -> Status {
 /// Replaces the code of a status with `Unknown` and keeps the message. etcd's Lock and Election services do this with
 /// the errors of the services that they call.
 pub fn erase_code(status: Status) -> Status {
-    Status::new(Code::Unknown, status.message())
+    let mut erased = Status::new(Code::Unknown, status.message());
+    erased.set_source(std::sync::Arc::new(status));
+    erased
+}
+
+/// Returns the code that a status had before [`erase_code`].
+pub fn original_code(status: &Status) -> Code {
+    std::error::Error::source(status).and_then(|source| source.downcast_ref::<Status>()).unwrap_or(status).code()
 }
 
 pub fn session_expired() -> Status {

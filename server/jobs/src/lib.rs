@@ -18,7 +18,7 @@ pub use corruption::{
     is_comparable_with_etcd, periodic_corruption_check,
 };
 pub use full_disk::{wait_for_space, watch_disks};
-pub use lease::Lessor;
+pub use lease::{ExpiryObserver, Lessor, Revocation};
 pub use memory::{evict_old_events, flush_when_idle};
 pub use publish::publish_attributes;
 pub use version::{monitor_cluster_version, monitor_downgrade};

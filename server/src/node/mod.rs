@@ -142,10 +142,10 @@ async fn run_opened(
     };
     disk_full_gate.enable_restarts();
     let supervisor = Supervisor::new(recovery, raft.clone(), wal, store.clone())?;
-    let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
     let member = client_member(config, &raft, &store, hook)?;
-    let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
     member.hook().audit.start(is_restart).await;
+    let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), member.clone(), config.election_timeout);
+    let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
     let running = RunningMember::new(config, member, lessor, metrics.clone(), observer, traces, log);
 
     // Serves peers first, because without them there is no quorum.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use etcd_client::{Client, Compare, CompareOp, MemberAddOptions, Permission, PutOptions, Txn, TxnOp};
+use etcd_client::{Client, Compare, CompareOp, GetOptions, MemberAddOptions, Permission, PutOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::gateway::Gateway;
@@ -102,6 +102,9 @@ async fn audit_log_has_every_kind_of_request_but_no_values_or_passwords() {
     let added = client.member_add([learner.peer_url()], Some(MemberAddOptions::new().with_is_learner())).await.unwrap();
     let id = added.member().unwrap().id();
     client.member_remove(id).await.unwrap();
+    client.member_add([format!("http://user:{SECRET}@localhost")], None).await.unwrap_err();
+    client.put("else", "", Some(PutOptions::new().with_prev_key())).await.unwrap();
+    client.get("else", Some(GetOptions::new().with_revision(4).with_count_only())).await.unwrap();
     enable_auth(&mut client).await;
 
     let gateway = Gateway::new(&cluster.member(0).endpoint());
@@ -113,7 +116,12 @@ async fn audit_log_has_every_kind_of_request_but_no_values_or_passwords() {
     let token = login["token"].as_str().unwrap();
     let put = json!({"key": "eA==", "value": SECRET_BASE64}).to_string();
     gateway.send_with_headers("POST", "/v3/kv/put", &[("authorization", token)], put).await.unwrap();
+    for path in ["/v3/lock/lock", "/v3/election/observe"] {
+        let name = json!({"name": "eQ=="}).to_string();
+        gateway.send_with_headers("POST", path, &[("authorization", token)], name).await.unwrap();
+    }
     let root = etcdctl_as(cluster.member(0), "root");
+    root.run(&["quota", "set", "q", "--max-keys=7"]).await.unwrap().success().unwrap();
     assert_has(&search(&root, &["x", "--by-user", TENANT]).await, json!({"result": "PermissionDenied"}));
     root.run(&["get", "last"]).await.unwrap().success().unwrap();
     drop(client);
@@ -135,6 +143,11 @@ async fn audit_log_has_every_kind_of_request_but_no_values_or_passwords() {
         json!({"kind": "login", "subject": TENANT, "result": "OK"}),
         json!({"method": "Put", "user": TENANT, "keys": [key("put", "x")], "result": "PermissionDenied"}),
         json!({"method": "Range", "user": "root", "keys": [key("read", "last")]}),
+        json!({"method": "Put", "keys": [key("put", "else"), key("read", "else")]}),
+        json!({"method": "Range", "subject": "revision:4 count_only"}),
+        json!({"method": "Lock", "result": "PermissionDenied"}),
+        json!({"method": "Observe", "result": "PermissionDenied"}),
+        json!({"subject": "set quota \"q\" max-keys:7 max-bytes:none max-history-bytes:none"}),
     ] {
         assert_has(&lines, fields);
     }
@@ -196,4 +209,23 @@ async fn acknowledged_write_survives_kill_and_search_reports_gaps() {
     }
     let shown = ctl.run(&["audit", "last"]).await.unwrap();
     assert!(shown.stdout.is_empty() && shown.stderr.contains("oldest audit log file begins at"), "{shown:?}");
+}
+
+#[tokio::test]
+async fn unlock_and_lease_expiry_are_known_without_an_audit_log() {
+    let cluster = Cluster::builder(Flavour::Quorate, 1).start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    let lock = client.lock("lock", None).await.unwrap();
+    client.unlock(lock.key()).await.unwrap();
+    let lease = client.lease_grant(5, None).await.unwrap().id();
+    client.put("leased", "", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+
+    let ctl = etcdctl(&cluster.members()[0]);
+    assert_has(&search(&ctl, &["lock"]).await, json!({"method": "Unlock", "deleted": 1, "revision": 3}));
+    let expired = async || Ok(Check::from_result(search(&ctl, &["leased"]).await.pop().ok_or("no record")));
+    let record = wait::slowly_until("the expiry", TIMEOUT, expired).await.unwrap();
+    assert_has(
+        &[record],
+        json!({"method": "LeaseExpiry", "lease": format!("{lease:016x}"), "deleted": 1, "revision": 5}),
+    );
 }

@@ -220,6 +220,7 @@ mod tests {
         assert_eq!(writer.flush(TIMEOUT), 0);
         assert!(!writer.is_stalled());
         writer.close();
-        assert!(reading.join().unwrap() == line.repeat(3000 - dropped));
+        let text = reading.join().unwrap();
+        assert!(text.split_inclusive('\n').filter(|line| !line.starts_with('{')).eq(vec![&*line; 3000 - dropped]));
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::clock::{LeaseClock, TICK_INTERVAL};
 use super::deadlines::{Deadlines, Renewal};
-use super::lessor::{LeaseOp, Request};
+use super::lessor::{ExpiryObserver, LeaseOp, Request};
 
 /// Maximum number of requests waiting for leadership confirmation or for a checkpoint to be cleared. Further requests
 /// stay in the channel (backpressure).
@@ -40,6 +40,7 @@ pub struct LeaseLoop {
     pub raft: consensus::Handle,
     pub store: Store,
     pub metrics: Arc<Metrics>,
+    pub observer: Box<dyn ExpiryObserver>,
     /// Time that a new leader adds to every lease, because clients couldn't renew during the election.
     pub extension: Duration,
 }
@@ -355,8 +356,9 @@ impl TermState<'_> {
             let request =
                 pb::InternalRaftRequest { lease_revoke: Some(pb::LeaseRevokeRequest { id }), ..Default::default() };
             let (raft, term) = (self.leader.raft.clone(), self.term);
-            self.in_flight
-                .push(Box::pin(async move { Completion::Revoked(id, raft.propose_in_term(term, request).await) }));
+            let revocation = Box::pin(async move { raft.propose_in_term(term, request).await });
+            let revocation = self.leader.observer.observe(id, revocation);
+            self.in_flight.push(Box::pin(async move { Completion::Revoked(id, revocation.await) }));
         }
     }
 

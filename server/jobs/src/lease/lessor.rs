@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_consensus as consensus;
-use quorate_store::Store;
+use quorate_store::{Store, apply};
 use quorate_telemetry::metrics::Metrics;
 use tokio::sync::{mpsc, oneshot};
 
@@ -18,6 +19,14 @@ const QUEUE_CAPACITY: usize = 16 << 10;
 pub struct Lessor {
     raft: consensus::Handle,
     requests: mpsc::Sender<Request>,
+}
+
+/// The revocation of an expired lease. It is proposed when it is first polled.
+pub type Revocation = BoxFuture<'static, Result<apply::Response, consensus::Error>>;
+
+pub trait ExpiryObserver: Send + Sync + 'static {
+    /// Returns a future that runs `revocation`, and has its result.
+    fn observe(&self, lease: i64, revocation: Revocation) -> Revocation;
 }
 
 /// A request to the lease loop.
@@ -42,9 +51,16 @@ pub(super) type LeaseResult = Result<Option<i64>, consensus::Error>;
 
 impl Lessor {
     /// Spawns the lease loop, which runs until Raft stops or the last handle is dropped.
-    pub fn start(raft: consensus::Handle, store: Store, metrics: Arc<Metrics>, election_timeout: Duration) -> Self {
+    pub fn start(
+        raft: consensus::Handle,
+        store: Store,
+        metrics: Arc<Metrics>,
+        observer: impl ExpiryObserver,
+        election_timeout: Duration,
+    ) -> Self {
         let (requests, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let leader = LeaseLoop { raft: raft.clone(), store, metrics, extension: election_timeout };
+        let leader =
+            LeaseLoop { raft: raft.clone(), store, metrics, observer: Box::new(observer), extension: election_timeout };
         tokio::spawn(leader.run(receiver));
         Self { raft, requests }
     }

@@ -13,4 +13,4 @@ mod deadlines;
 mod leader;
 mod lessor;
 
-pub use lessor::Lessor;
+pub use lessor::{ExpiryObserver, Lessor, Revocation};

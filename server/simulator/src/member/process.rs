@@ -130,8 +130,8 @@ async fn run_opened(
     let (raft, routes) = starting.await.map_err(failed)?;
     let supervisor = Supervisor::new(recovery, raft.clone(), wal.clone(), store.clone())?;
     let metrics = Arc::new(Metrics::new(false));
-    let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
     let member = node::client_member(config, &raft, &store, Default::default()).map_err(failed)?;
+    let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), member.clone(), config.election_timeout);
     let takeover = Arc::new(client::takeover::Service::new(member.clone()));
     let components =
         Components { raft: raft.clone(), wal, store, lessor, takeover, data_dir: Arc::new((*data_dir).clone()) };

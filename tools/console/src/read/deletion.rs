@@ -19,7 +19,9 @@ pub(crate) async fn before_deletion(cluster: &Cluster, prefix: &Bytes, revision:
     let kinds = vec!["delete".to_owned()];
     let request = AuditRequest { prefix: prefix.clone(), kinds, limit: RECORDS_MAX, ..Default::default() };
     // Without records, as on etcd, the search below still works.
-    let records = cluster.audit(request).await.unwrap_or_default().records;
+    let mut records = cluster.audit(request).await.unwrap_or_default().records;
+    // These are routine, and would hide a mistaken deletion before them.
+    records.retain(|record| !matches!(&*record.method, "LeaseExpiry" | "Unlock" | "Resign"));
     let recorded = last_deletion(&records, &range, revision);
     let KeyRange { key, range_end } = range;
     let request = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };

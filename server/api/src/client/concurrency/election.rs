@@ -11,6 +11,7 @@ use super::contender::{Lease, Params, contend, first_kv};
 use super::local_client::{CoreServices, LocalClient};
 use super::observe::{self, LeaderStream};
 use super::request;
+use crate::client::hook::with_deleted;
 use crate::status;
 
 pub struct Service {
@@ -58,13 +59,14 @@ impl Election for Service {
 
     async fn observe(&self, request: Request<pb::LeaderRequest>) -> Result<Response<LeaderStream>, Status> {
         let (client, pb::LeaderRequest { name }) = LocalClient::from_request(&self.services, request);
-        Ok(Response::new(observe::start(client, &name)))
+        observe::start(client, &name).await.map(Response::new).map_err(status::erase_code)
     }
 
     async fn resign(&self, request: Request<pb::ResignRequest>) -> Result<Response<pb::ResignResponse>, Status> {
         let (client, pb::ResignRequest { leader }) = LocalClient::from_request(&self.services, request);
         let leader = leader.ok_or_else(status::leader_not_given)?;
         let resigned = client.txn(request::resign(&leader.key, leader.rev)).await.map_err(status::erase_code)?;
-        Ok(Response::new(pb::ResignResponse { header: resigned.header }))
+        // A missing key has the create revision 0.
+        Ok(with_deleted(pb::ResignResponse { header: resigned.header }, (resigned.succeeded && leader.rev != 0).into()))
     }
 }

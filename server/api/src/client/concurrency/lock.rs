@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::contender::{Params, contend};
 use super::local_client::{CoreServices, LocalClient};
+use crate::client::hook::with_deleted;
 use crate::status;
 
 pub struct Service {
@@ -33,6 +34,6 @@ impl Lock for Service {
     async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockResponse>, Status> {
         let (client, pb::UnlockRequest { key }) = LocalClient::from_request(&self.services, request);
         let deleted = client.delete(key).await.map_err(status::erase_code)?;
-        Ok(Response::new(pb::UnlockResponse { header: deleted.header }))
+        Ok(with_deleted(pb::UnlockResponse { header: deleted.header }, deleted.deleted))
     }
 }

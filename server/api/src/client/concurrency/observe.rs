@@ -19,22 +19,24 @@ use crate::status;
 
 pub(super) type LeaderStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
-pub(super) fn start(client: LocalClient, name: &[u8]) -> LeaderStream {
-    let observer = Observer {
+pub(super) async fn start(client: LocalClient, name: &[u8]) -> Result<LeaderStream, Status> {
+    let mut observer = Observer {
         client,
         prefix: request::prefix(name),
         state: LeaderState::Unknown,
         last: (Bytes::new(), 0),
         pending: VecDeque::new(),
     };
+    // Before the response, so that the audit log has a refusal.
+    observer.find_leader().await?;
     // The connection drives this stream, so a slow client exerts backpressure.
-    Box::pin(stream::unfold(Some(observer), |observer| async move {
+    Ok(Box::pin(stream::unfold(Some(observer), |observer| async move {
         let mut observer = observer?;
         match observer.next().await {
             Ok(leader) => Some((Ok(leader), Some(observer))),
             Err(status) => Some((Err(status::erase_code(status)), None)),
         }
-    }))
+    })))
 }
 
 struct Observer {

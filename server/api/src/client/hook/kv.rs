@@ -1,6 +1,6 @@
 //! Wraps the KV service in the hook. It serves most requests, so it shares the hook's future and credentials.
 
-use futures::{StreamExt, stream};
+use futures::stream;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::kv_server::Kv;
 use tonic::{Request, Response, Status};
@@ -95,6 +95,6 @@ impl Kv for Hooked<kv::Service> {
         admit!(self, request, "RangeStream" => call);
         let chunks = self.service.range_stream(&call.credentials, request).await;
         let (chunks, recipient) = (chunks.inspect_err(|status| call.fail(status))?, call.recipient());
-        Ok(large::respond_with_stream(chunks.inspect(move |chunk| call.observe_reply(chunk)), recipient))
+        Ok(large::respond_with_stream(call.observe_stream(chunks, PendingCall::observe_reply), recipient))
     }
 }

@@ -1,19 +1,21 @@
 //! The hook that sees each request's client, keys, sizes and outcome, and passes them to [`quorate_activity`].
 //!
 //! [`kv`] and [`services`] route every RPC through a [`PendingCall`]. [`request`] and [`response`] describe the
-//! messages, and [`admission`] applies the user's limit.
+//! messages, and [`admission`] applies the user's limit. [`expiry`] records the leases that expire.
 
 mod admission;
+mod expiry;
 mod kv;
 mod request;
 mod response;
 mod revoked;
 mod services;
 
+use std::task::{Poll, ready};
 use std::time::Instant;
 
 use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
 use quorate_activity::audit::{Audit, PendingLine};
 use quorate_activity::holders::Holders;
 use quorate_activity::rate::{RangePermit, RateLimiter};
@@ -21,6 +23,7 @@ use quorate_activity::top::Top;
 use quorate_activity::{Kind, slow};
 use quorate_telemetry::metrics::Counter;
 pub use request::Description;
+pub use response::with_deleted;
 pub use services::Hooked;
 use tonic::{Code, Status};
 
@@ -107,9 +110,24 @@ impl PendingCall {
         }
     }
 
-    /// Records the request when its response stream ends.
-    fn observe_stream<T: Summarize + 'static>(mut self, messages: Messages<T>) -> Messages<T> {
-        messages.inspect(move |message| self.observe(message.as_ref())).boxed()
+    /// Records the request when its response stream is dropped. Before its end, that counts as cancelled.
+    fn observe_stream<T: 'static>(
+        mut self,
+        mut messages: Messages<T>,
+        observe: fn(&mut Self, &Result<T, Status>),
+    ) -> Messages<T> {
+        let observed = stream::poll_fn(move |cx| {
+            let message = ready!(messages.poll_next_unpin(cx));
+            if let Some(message) = &message {
+                observe(&mut self, message);
+            }
+            let outcome = &mut self.request.call.outcome;
+            if outcome.error.is_empty() {
+                outcome.code = if message.is_some() { Code::Cancelled } else { Code::Ok };
+            }
+            Poll::Ready(message)
+        });
+        observed.boxed()
     }
 
     fn succeed(&mut self, response: &dyn Summarize) {
@@ -127,7 +145,7 @@ impl PendingCall {
     }
 
     fn fail(&mut self, status: &Status) {
-        self.request.call.outcome.code = status.code();
+        self.request.call.outcome.code = crate::status::original_code(status);
         self.request.call.outcome.error = status.message().to_owned();
     }
 

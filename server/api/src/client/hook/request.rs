@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_activity::{Access, Call, KeyRange, Kind, slow};
 use quorate_format::go_quote::quote;
-use quorate_format::prefix_end;
+use quorate_format::{prefix_end, secret};
 use quorate_proto::policy::change::Change;
 use quorate_proto::served::etcdserverpb::request_op::Request as Op;
 use quorate_proto::served::etcdserverpb::response_op::Response as OpResponse;
@@ -83,6 +83,13 @@ impl Description {
         self.scans.last_mut()
     }
 
+    fn range(&mut self, request: &pb::RangeRequest) {
+        if let Some(scan) = self.read(&request.key, &request.range_end) {
+            scan.limit = check::max_scanned_keys(request).try_into().unwrap_or(i64::MAX);
+            (scan.revision, scan.keys_only) = (request.revision, request.keys_only || request.count_only);
+        }
+    }
+
     fn put(&mut self, key: &[u8], lease: i64) {
         self.access(Access::Put, key, &[]);
         if lease != 0 {
@@ -98,7 +105,7 @@ impl Description {
             let (start, mut nested) = (self.call.keys.len(), Vec::new());
             for operation in operations.iter().filter_map(|operation| operation.request.as_ref()) {
                 match operation {
-                    Op::RequestRange(range) => range.describe(self),
+                    Op::RequestRange(range) => self.range(range),
                     Op::RequestPut(put) => put.describe(self),
                     Op::RequestDeleteRange(delete) => delete.describe(self),
                     Op::RequestTxn(txn) => nested.push(self.txn(txn)),
@@ -164,13 +171,19 @@ macro_rules! describe {
 }
 
 describe! { |request, to|
-    pb::RangeRequest => if let Some(scan) = to.read(&request.key, &request.range_end) {
-        scan.limit = check::max_scanned_keys(request).try_into().unwrap_or(i64::MAX);
-        (scan.revision, scan.keys_only) = (request.revision, request.keys_only || request.count_only);
+    pb::RangeRequest => {
+        to.range(request);
+        to.subject(Kind::Read, range_options(request));
     },
     insight::UsageRequest => to.read(&request.prefix, &prefix_end(&request.prefix)),
-    pb::PutRequest => to.put(&request.key, request.lease),
-    pb::DeleteRangeRequest => to.access(Access::Delete, &request.key, &request.range_end),
+    pb::PutRequest => {
+        to.put(&request.key, request.lease);
+        if request.prev_kv { to.access(Access::Read, &request.key, &[]) }
+    },
+    pb::DeleteRangeRequest => {
+        to.access(Access::Delete, &request.key, &request.range_end);
+        if request.prev_kv { to.access(Access::Read, &request.key, &request.range_end) }
+    },
     pb::TxnRequest => {
         to.call.kind = if check::is_read_only(request) { Kind::Read } else { Kind::Write };
         to.branches = to.txn(request);
@@ -208,8 +221,8 @@ describe! { |request, to|
     pb::AuthRoleRevokePermissionRequest =>
         to.subject(Kind::Admin, role_range(&request.role, &request.key, &request.range_end)),
 
-    pb::MemberAddRequest => to.subject(Kind::Admin, request.peer_ur_ls.join(",")),
-    pb::MemberUpdateRequest => to.subject(Kind::Admin, format!("{:x} {}", request.id, request.peer_ur_ls.join(","))),
+    pb::MemberAddRequest => to.subject(Kind::Admin, secret::address(&request.peer_ur_ls.join(","))),
+    pb::MemberUpdateRequest => to.subject(Kind::Admin, format!("{:x} {}", request.id, secret::address(&request.peer_ur_ls.join(",")))),
     pb::MemberRemoveRequest => to.subject(Kind::Admin, format!("{:x}", request.id)),
     pb::MemberPromoteRequest => to.subject(Kind::Admin, format!("{:x}", request.id)),
     pb::DowngradeRequest => to.subject(Kind::Admin, format!("{} {}", request.action().as_str_name(), request.version)),
@@ -241,6 +254,16 @@ impl Describe for insight::LeaseHoldersRequest {}
 impl Describe for policy::GetRequest {}
 impl Describe for takeover::StatusRequest {}
 
+/// Returns the options that decide which values the client sees.
+fn range_options(request: &pb::RangeRequest) -> String {
+    let options = [
+        (request.revision > 0).then(|| format!("revision:{}", request.revision)),
+        request.count_only.then(|| "count_only".to_owned()),
+        request.keys_only.then(|| "keys_only".to_owned()),
+    ];
+    options.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
 fn user_role(user: &str, role: &str) -> String {
     format!("user:{user:?} role:{role:?}")
 }
@@ -250,12 +273,22 @@ fn role_range(role: &str, key: &[u8], range_end: &[u8]) -> String {
 }
 
 fn policy_change(change: &Change) -> String {
+    let maximum = |value: Option<u64>| value.map_or("none".to_owned(), |value| value.to_string());
     match change {
-        Change::SetQuota(quota) => format!("set quota {}", quote(&quota.prefix)),
+        Change::SetQuota(policy::Quota { prefix, max_keys, max_bytes, max_history_bytes }) => {
+            let [keys, bytes, history] = [*max_keys, *max_bytes, *max_history_bytes].map(maximum);
+            format!("set quota {} max-keys:{keys} max-bytes:{bytes} max-history-bytes:{history}", quote(prefix))
+        }
         Change::RemoveQuota(prefix) => format!("delete quota {}", quote(prefix)),
-        Change::SetUserLimit(limit) => format!("set limit {:?}", limit.user),
+        Change::SetUserLimit(policy::UserLimit { user, reads_per_second, writes_per_second, max_expensive_ranges }) => {
+            let [reads, writes, ranges] = [reads_per_second, writes_per_second, max_expensive_ranges]
+                .map(|&limit| maximum((limit > 0).then_some(limit.into())));
+            format!(
+                "set limit {user:?} reads-per-second:{reads} writes-per-second:{writes} max-expensive-ranges:{ranges}"
+            )
+        }
         Change::RemoveUserLimit(user) => format!("delete limit {user:?}"),
-        Change::SetLeaderPriority(priority) => format!("set leader-priority {:?}", priority.member_name),
+        Change::SetLeaderPriority(rule) => format!("set leader-priority {:?} {}", rule.member_name, rule.priority),
         Change::RemoveLeaderPriority(name) => format!("delete leader-priority {name:?}"),
     }
 }

@@ -6,7 +6,7 @@ use quorate_proto::{insight, policy, takeover};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::request::{Describe, Description};
-use super::response::Summarize;
+use super::response::{Deleted, Summarize};
 use super::{Messages, PendingCall};
 use crate::client::auth::Credentials;
 use crate::client::member::Member;
@@ -29,6 +29,9 @@ async fn unary<T: Summarize>(mut call: PendingCall, handler: Handler<'_, T>) -> 
     call.may_be_slow = true;
     let result = handler.await;
     call.observe(result.as_ref().map(Response::get_ref));
+    if let Some(Deleted(keys)) = result.as_ref().ok().and_then(|response| response.extensions().get()) {
+        call.request.call.outcome.deleted = *keys;
+    }
     call.finish().await.and(result)
 }
 
@@ -39,7 +42,14 @@ async fn stream<T: Summarize + 'static>(
 ) -> Result<Response<Messages<T>>, Status> {
     call.admit().await?;
     let response = handler.await.inspect_err(|status| call.fail(status))?;
-    Ok(response.map(|messages| call.observe_stream(messages)))
+    Ok(response.map(|messages| call.observe_stream(messages, |call, message| call.observe(message.as_ref()))))
+}
+
+/// Serves an RPC that is recorded when its response stream starts. Like a watch, it is never limited.
+async fn endless<T>(mut call: PendingCall, handler: Handler<'_, Messages<T>>) -> Result<Response<Messages<T>>, Status> {
+    let result = handler.await;
+    call.observe(result.as_ref().map(|_| &()));
+    result
 }
 
 /// Each row names the function above that serves the RPC. The RPC after `except` bypasses the hook.
@@ -141,9 +151,8 @@ hooked! {
         unary "Proclaim" proclaim(election::ProclaimRequest) -> election::ProclaimResponse;
         unary "Leader" leader(election::LeaderRequest) -> election::LeaderResponse;
         unary "Resign" resign(election::ResignRequest) -> election::ResignResponse;
+        endless "Observe" observe(election::LeaderRequest) -> Messages<election::LeaderResponse>;
     }
-    // Its watchers are recorded.
-    except observe(election::LeaderRequest) -> Messages<election::LeaderResponse>;
     type ObserveStream = Messages<election::LeaderResponse>;
 }
 

@@ -45,7 +45,7 @@ impl AuditView<'_> {
 
     fn records(&self, response: &AuditResponse) -> Html {
         let records = if response.records.is_empty() {
-            empty("No request that you may see matches. An expired lease deletes its keys without a request.")
+            empty("No request that you may see matches.")
         } else {
             let header = html!(
                 "<th>Time</th><th>Client</th><th>Request</th><th>Result</th><th><span class=\"hidden\">Actions</span></th>"

@@ -49,12 +49,6 @@ impl Audit {
             eprintln!("Older requests match too. Raise --limit, or narrow the search by prefix, --kind or --by-user.");
         } else if response.records.is_empty() {
             eprintln!("No request that you may see matches.");
-            if self.kind.is_empty() || self.kind.iter().any(|kind| kind == "delete") {
-                eprintln!(
-                    "An expired lease deletes its keys without a request. A key had a lease if `etcdctl get KEY --rev \
-                     OLD_REVISION -w json` shows one."
-                );
-            }
         }
         for note in notes(&response) {
             eprintln!("{note}");
