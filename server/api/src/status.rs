@@ -228,6 +228,10 @@ pub fn original_code(status: &Status) -> Code {
     std::error::Error::source(status).and_then(|source| source.downcast_ref::<Status>()).unwrap_or(status).code()
 }
 
+pub fn stalled_client() -> Status {
+    Status::unavailable("etcdserver: the client has stopped reading the response")
+}
+
 pub fn session_expired() -> Status {
     Status::new(Code::Unknown, "mutex: session is expired")
 }

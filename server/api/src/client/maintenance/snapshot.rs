@@ -25,8 +25,9 @@ use tonic::Status;
 
 use super::hasher::Hasher;
 use super::sequential::{Layout, SequentialFile};
+use crate::client::kv::large::{MAX_STALL, error_of};
 use crate::client::member::Member;
-use crate::coop;
+use crate::{coop, status};
 
 type Chunk = Result<pb::SnapshotResponse, Status>;
 pub type ChunkStream = Pin<Box<dyn Stream<Item = Chunk> + Send>>;
@@ -60,8 +61,20 @@ pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<ChunkStrea
     background::start("snapshot", sending).await.map_err(|error| Status::internal(error.to_string()))?;
     // An unreadable store fails the RPC before its response starts.
     let first = stream.recv().await.ok_or_else(|| Status::internal("the thread snapshot has panicked"))??;
-    let stream = futures::stream::iter([Ok(first)]).chain(ReceiverStream::new(stream));
+    let stream = futures::stream::iter([Ok(first)]).chain(until_stalled(stream));
     Ok(Box::pin(coop::with_yields(stream, CHUNK_BYTES)))
+}
+
+/// Ends the export if the client stops reading, because its view keeps obsolete SST files.
+fn until_stalled(mut chunks: mpsc::Receiver<Chunk>) -> impl Stream<Item = Chunk> {
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
+    let forwarding = tokio::spawn(async move {
+        while let Some(chunk) = chunks.recv().await {
+            sender.send_timeout(chunk, MAX_STALL).await.map_err(|_| status::stalled_client())?;
+        }
+        Ok(())
+    });
+    ReceiverStream::new(receiver).chain(error_of(forwarding))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -294,5 +307,14 @@ mod tests {
         drop(stream);
         let sent = store.with_export_view(|view| send(view, "3.7.0", None, &chunks));
         assert!(matches!(sent, Err(ExportError::Disconnected { .. })), "{sent:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn export_ends_when_client_stops_reading() {
+        let (chunks, receiver) = mpsc::channel(1);
+        let (unread, started) = (until_stalled(receiver), tokio::time::Instant::now());
+        while chunks.send(Ok(pb::SnapshotResponse::default())).await.is_ok() {}
+        assert!(started.elapsed() >= MAX_STALL);
+        assert!(unread.collect::<Vec<_>>().await.pop().unwrap().is_err());
     }
 }

@@ -26,7 +26,7 @@ pub use reply::Reply;
 pub use sections::{KvResponse, PLACEHOLDER, Section, Sections};
 use tonic::body::Body;
 use tonic::{Response, Status};
-pub use writer::{Frames, Recipient, Writer};
+pub use writer::{Frames, MAX_STALL, Recipient, Writer, error_of};
 
 use crate::status;
 

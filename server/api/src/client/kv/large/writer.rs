@@ -7,13 +7,14 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream};
+use futures::stream::{self, BoxStream, Stream};
 use futures::{FutureExt, StreamExt, future};
 use quorate_activity::rate::RangePermit;
 use quorate_activity::{Client, slow};
 use quorate_proto::EncodedKeyValue;
 use quorate_telemetry::throttle::Throttle;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -22,13 +23,13 @@ use tonic::Status;
 use super::memory::ResponseMemory;
 use super::sections::Pairs;
 use crate::client::kv::read_limiter::ReadLimiter;
-use crate::coop;
+use crate::{coop, status};
 
 /// An ended response leaves up to three frames with its connection.
 const FRAME_BYTES: usize = 64 << 10;
 /// How long a client may read no frame while other reads wait for memory, and otherwise.
 const CONTENDED_STALL: Duration = Duration::from_secs(30);
-const MAX_STALL: Duration = Duration::from_mins(5);
+pub const MAX_STALL: Duration = Duration::from_mins(5);
 
 static STALL_WARNINGS: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
@@ -56,11 +57,15 @@ impl Recipient {
     {
         let (sender, frames) = mpsc::channel(1);
         let task = tokio::spawn(write(Writer { recipient: self, frame: Vec::new(), sender }).boxed());
-        let error = stream::once(AbortOnDropHandle::new(task)).filter_map(|result| {
-            future::ready(result.unwrap_or_else(|error| Err(Status::internal(error.to_string()))).err().map(Err))
-        });
-        coop::with_yields(ReceiverStream::new(frames), FRAME_BYTES).map(Ok).chain(error).boxed()
+        coop::with_yields(ReceiverStream::new(frames), FRAME_BYTES).map(Ok).chain(error_of(task)).boxed()
     }
+}
+
+/// Returns a stream with the task's error, if it fails. Dropping the stream aborts the task.
+pub fn error_of<T>(task: JoinHandle<Result<(), Status>>) -> impl Stream<Item = Result<T, Status>> {
+    stream::once(AbortOnDropHandle::new(task)).filter_map(|result| {
+        future::ready(result.unwrap_or_else(|error| Err(Status::internal(error.to_string()))).err().map(Err))
+    })
 }
 
 impl Writer {
@@ -99,7 +104,7 @@ impl Writer {
             let (remote, user) = (slow::remote(client), slow::user(client));
             tracing::warn!(remote, user, "ending a large response, because its client has stopped reading");
         }
-        Err(Status::unavailable("etcdserver: the client has stopped reading the response"))
+        Err(status::stalled_client())
     }
 }
 
