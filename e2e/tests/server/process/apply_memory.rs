@@ -14,6 +14,7 @@ use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::range_request::SortTarget;
 
 use crate::proxy::grpc_proxy::Proxy;
 
@@ -153,13 +154,14 @@ async fn check_large_reads(cluster: &Cluster) {
     let member = &cluster.members()[0];
     let mut kv = KvClient::connect(member.client_url()).await.unwrap().max_decoding_message_size(usize::MAX);
     let range = |limit| RangeRequest { key: "a".into(), range_end: "z".into(), limit, ..Default::default() };
-    let refusal = kv.range(range(0)).await.map(drop).unwrap_err();
+    let refusal =
+        kv.range(RangeRequest { sort_target: SortTarget::Value.into(), ..range(0) }).await.map(drop).unwrap_err();
     assert!(refusal.code() == tonic::Code::ResourceExhausted && refusal.message().contains(REFUSAL), "{refusal}");
-    assert_eq!(kv.range(range(200)).await.unwrap().into_inner().kvs.len(), 200);
+    assert_eq!(kv.range(range(0)).await.unwrap().into_inner().kvs.len(), 600);
 
     let as_json = r#"{"key":"YQ==","range_end":"eg==","limit":200}"#.to_owned();
     let response = Gateway::new(&member.endpoint()).send("POST", "/v3/kv/range", as_json).await.unwrap();
-    assert!(response.code == 429 && response.body.contains(REFUSAL), "{}", response.code);
+    assert_eq!(response.body.matches("mod_revision").count(), 200);
 
     // After a chunk of small keys, the stream asks for all others at once.
     for key in 0..10 {

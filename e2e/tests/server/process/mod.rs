@@ -2,6 +2,7 @@
 
 pub(crate) mod apply_memory;
 pub(crate) mod debugging;
+mod large_reads;
 pub(crate) mod memory;
 mod memory_budget;
 mod runtime_io;

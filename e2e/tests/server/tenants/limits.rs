@@ -83,8 +83,12 @@ async fn expensive_range_counts_until_the_client_has_read_it() {
     let refusal = noisy.get("key/", keys(0)).await.unwrap_err().to_string();
     assert!(refusal.contains("1 concurrent expensive ranges"), "{refusal}");
     noisy.get("key/", keys(100)).await.unwrap();
-    root.get("key/", keys(0)).await.unwrap();
+    let before = root.get("key/", keys(0)).await.unwrap().header().unwrap().revision();
+    root.delete("key/", Some(etcd_client::DeleteOptions::new().with_prefix())).await.unwrap();
+    let few_large = GetOptions::new().with_prefix().with_limit(20).with_revision(before);
+    let refusal = noisy.get("key/", Some(few_large)).await.unwrap_err().to_string();
+    assert!(refusal.contains("1 concurrent expensive ranges"), "{refusal}");
 
     while stalled.message().await.unwrap().is_some() {}
-    noisy.get("key/", keys(0)).await.unwrap();
+    noisy.get("key/", keys(0).map(|keys| keys.with_revision(before))).await.unwrap();
 }

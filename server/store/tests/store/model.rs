@@ -432,6 +432,15 @@ impl Model {
     }
 }
 
+/// Completes a streamed range, and checks the size that it has announced.
+fn read_pages((mut response, mut stored): quorate_store::Streamed<pb::RangeResponse>) -> pb::RangeResponse {
+    let bytes = prost::Message::encoded_len(&response) + stored[0].encoded_bytes();
+    let pages = std::iter::repeat_with(|| stored[0].next_page().unwrap());
+    response.kvs.extend(pages.take_while(|page| !page.is_empty()).flatten());
+    assert_eq!(prost::Message::encoded_len(&response), bytes);
+    response
+}
+
 fn check(actions: &[Action], mut subject: TestStore) -> Result<(), TestCaseError> {
     let mut model = Model::new();
     for action in actions {
@@ -442,6 +451,8 @@ fn check(actions: &[Action], mut subject: TestStore) -> Result<(), TestCaseError
                 Err(Error::Rejected(error)) => prop_assert_eq!(Err(error), expected, "{:?}", request),
                 Err(error) => prop_assert!(false, "{}", error),
             }
+            let streamed = subject.store.stream_range(request).ok().map(read_pages);
+            prop_assert_eq!(streamed, model.range(request).ok(), "{:?}", request);
             // The same range must also match the model inside a read-only transaction.
             let txn = pb::TxnRequest { success: vec![range_op(request.clone())], ..Default::default() };
             let expected = model.apply(&Action::Txn(txn.clone()));
