@@ -16,6 +16,8 @@ use super::{BootstrapInfo, Error, Obstacle, PeerProtocols};
 /// How long to retry. Peers may be electing a leader, restarting, lagging or finalizing a takeover, but a wrong
 /// `--initial-cluster` should fail soon.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// etcd's timeout for fetching the member list. Only the last attempt has it, because an attempt waits for all peers.
+const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
 /// Fetches this member's ID from the running cluster. `list` (`--initial-cluster`) must have the same peer URLs as the
@@ -39,6 +41,10 @@ pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Bootstra
             ) if Instant::now() + pause < deadline => {
                 tracing::warn!(%error, "cannot join yet; retrying");
                 tokio::time::sleep(pause).await;
+            }
+            Err(Error::NoPeerResponds(_)) => {
+                let peers = PeerHttpClient { dial, timeout: SLOW_PEER_TIMEOUT };
+                return try_join(list, peers, &named, &own_urls, &others).await;
             }
             decided => return decided,
         }
