@@ -37,6 +37,7 @@ struct Inner {
     short_reads: ReadLimiter,
     state_reads: ReadLimiter,
     streamed_reads: ReadLimiter,
+    page_reads: ReadLimiter,
     response_memory: ResponseMemory,
     hook: Hook,
     diverts: watch::Sender<bool>,
@@ -94,7 +95,8 @@ impl Member {
             long_reads,
             short_reads,
             state_reads,
-            streamed_reads: ReadLimiter::long(),
+            streamed_reads: ReadLimiter::streamed(),
+            page_reads: ReadLimiter::streamed(),
             response_memory: ResponseMemory::new(limits.response_pool_bytes),
             hook,
             diverts,
@@ -138,9 +140,13 @@ impl Member {
         &self.0.long_reads
     }
 
-    /// Separate from the long reads, so that a buffered read doesn't queue behind the pages of large lists.
+    /// For the first pass of streamed reads. Neither their pages nor buffered reads may queue behind it.
     pub fn streamed_reads(&self) -> &ReadLimiter {
         &self.0.streamed_reads
+    }
+
+    pub fn page_reads(&self) -> &ReadLimiter {
+        &self.0.page_reads
     }
 
     pub fn response_memory(&self) -> &ResponseMemory {

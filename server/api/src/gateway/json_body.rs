@@ -61,7 +61,7 @@ async fn write_with_pairs(
     let placeholder = serialize_pairs(&pair_type, vec![Bytes::from_static(PLACEHOLDER).into()])?;
     let (text, placeholder) = (String::from_utf8_lossy(&text), String::from_utf8_lossy(&placeholder));
     let mut around = text.split(&*placeholder).map(str::as_bytes).collect::<Vec<_>>().into_iter();
-    for section in sections {
+    for section in writer.begin(sections) {
         let Section::Pairs(_, mut pairs) = section else { continue };
         let mut before = around.next().unwrap_or_default();
         while let Some(page) = writer.next_page(&mut pairs).await? {
@@ -72,7 +72,7 @@ async fn write_with_pairs(
         }
     }
     writer.write(around.next().unwrap_or_default()).await?;
-    writer.flush().await
+    writer.finish().await
 }
 
 fn serialize_pairs(pair_type: &MessageDescriptor, pairs: Vec<EncodedKeyValue>) -> Result<Vec<u8>, Status> {

@@ -48,7 +48,7 @@ impl PendingCall {
         Recipient {
             client: self.member.client(&self.credentials),
             memory: self.member.response_memory().clone(),
-            page_reads: self.member.streamed_reads().clone(),
+            page_reads: self.member.page_reads().clone(),
             _permit: self.permit.take(),
         }
     }

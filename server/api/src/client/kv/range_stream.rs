@@ -17,8 +17,6 @@ pub type Chunks = Pin<Box<dyn Stream<Item = Result<Reply<pb::RangeStreamResponse
 /// Number of keys in the first chunk. A small chunk is sent quickly, and is enough to estimate the mean key-value size.
 const FIRST_CHUNK_KEYS: i64 = 10;
 const MAX_CHUNK_KEYS: i64 = 16 << 10;
-/// Matters if a chunk's values are much larger than those of the last one.
-const MAX_CHUNK_BYTES: usize = 16 << 20;
 
 /// The read of one chunk. It is always buffered, because the next one begins after its last key.
 struct Chunk(pb::RangeRequest);
@@ -26,14 +24,17 @@ struct Chunk(pb::RangeRequest);
 impl large::Read for Chunk {
     type Response = pb::RangeResponse;
 
-    fn size(&mut self, store: &Store) -> ReadSize {
-        loop {
-            let size = store.read_size(&self.0);
-            if size.pair_bytes <= MAX_CHUNK_BYTES || size.pairs <= 1 {
-                return ReadSize { streamed_bytes: size.buffered_bytes, ..size };
-            }
-            self.0.limit = size.pairs as i64 / 2;
+    fn shrink(&mut self, size: ReadSize, max_bytes: usize) -> bool {
+        let shrinks = size.buffered_bytes > max_bytes && size.pairs > 1;
+        if shrinks {
+            self.0.limit = (size.pairs * max_bytes / size.buffered_bytes).clamp(1, size.pairs / 2) as i64;
         }
+        shrinks
+    }
+
+    fn size(&self, store: &Store) -> ReadSize {
+        let size = store.read_size(&self.0);
+        ReadSize { streamed_bytes: size.buffered_bytes, ..size }
     }
 
     fn buffer(&self, store: &Store) -> Result<Self::Response, Error> {

@@ -17,6 +17,10 @@ const MAX_LONG_READS: usize = 128;
 const MAX_SHORT_READS: usize = 64;
 const MAX_STATE_READS: usize = 16;
 
+fn long_permits() -> usize {
+    MAX_LONG_READS.min(PERMITS_PER_CPU * thread::available_parallelism().map_or(1, usize::from))
+}
+
 /// Permits for reads, granted in order of arrival.
 #[derive(Clone)]
 pub struct ReadLimiter(Arc<Semaphore>);
@@ -24,8 +28,12 @@ pub struct ReadLimiter(Arc<Semaphore>);
 impl ReadLimiter {
     /// For reads of many keys.
     pub fn long() -> Self {
-        let cpus = thread::available_parallelism().map_or(1, usize::from);
-        Self(Arc::new(Semaphore::new(MAX_LONG_READS.min(PERMITS_PER_CPU * cpus))))
+        Self(Arc::new(Semaphore::new(long_permits())))
+    }
+
+    /// For each of the two passes of streamed reads.
+    pub fn streamed() -> Self {
+        Self(Arc::new(Semaphore::new(long_permits() / 4)))
     }
 
     /// For reads of a few keys.

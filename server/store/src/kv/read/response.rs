@@ -61,6 +61,10 @@ pub(super) fn range_response_with(
     {
         found.truncate(limit);
         rows.truncate(limit);
+        rows.shrink_to_fit();
+        // These rows would keep the buffers that they share with the others.
+        source.reserve(rows.iter().map(Bytes::len).sum())?;
+        rows.iter_mut().for_each(|row| *row = Bytes::copy_from_slice(row));
         response.more = true;
     }
     response.kvs = match (request.keys_only, by_value) {

@@ -34,7 +34,7 @@ pub(crate) struct Set {
     /// Writes per second, on each member
     #[arg(long, value_name = "N", value_parser = parse_limit)]
     writes_per_second: Option<u32>,
-    /// Concurrent requests that read more than 100 keys, on each member
+    /// Concurrent requests that read more than 100 keys or 4 MiB, on each member
     #[arg(long, value_name = "N", value_parser = parse_limit)]
     max_expensive_ranges: Option<u32>,
 }

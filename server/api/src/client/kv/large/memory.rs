@@ -28,6 +28,11 @@ pub struct Usage {
 
 struct State {
     usage: Usage,
+    /// What counts of [`Usage::streamed_bytes`]. An oversized reservation counts as half of the pool.
+    charged_bytes: usize,
+    oversized_reservations: usize,
+    /// Orders arrivals and grants.
+    clock: u64,
     /// Has only those who hold or wait for a part of the second pool.
     users: BTreeMap<UserId, User>,
 }
@@ -40,12 +45,15 @@ enum UserId {
 
 #[derive(Default)]
 struct User {
+    /// When it arrived or was last served.
+    since: u64,
     bytes: usize,
     connections: BTreeMap<Option<SocketAddr>, Connection>,
 }
 
 #[derive(Default)]
 struct Connection {
+    since: u64,
     bytes: usize,
     /// By [`Ticket::arrival`].
     waiting: BTreeMap<u64, (usize, oneshot::Sender<()>)>,
@@ -68,7 +76,13 @@ pub struct Reservation {
 impl ResponseMemory {
     pub fn new(pool_bytes: usize) -> Self {
         let usage = Usage { pool_bytes, ..Usage::default() };
-        Self(Arc::new(Mutex::new(State { usage, users: BTreeMap::new() })))
+        Self(Arc::new(Mutex::new(State {
+            usage,
+            charged_bytes: 0,
+            oversized_reservations: 0,
+            clock: 0,
+            users: BTreeMap::new(),
+        })))
     }
 
     pub fn usage(&self) -> Usage {
@@ -88,7 +102,7 @@ impl ResponseMemory {
         })
     }
 
-    /// Waits for the client's turn. One reservation may exceed the pool, so that no read is refused or starved.
+    /// Waits for the client's turn. No read is refused, but only one at a time may exceed half of the pool.
     pub(super) async fn reserve(&self, client: &Client, bytes: usize) -> Reservation {
         let user = match client.name() {
             "" => UserId::Anonymous(client.address.map(|address| address.ip())),
@@ -111,10 +125,13 @@ impl State {
         bytes: usize,
         grant: oneshot::Sender<()>,
     ) -> Ticket {
-        let arrival = self.usage.queued_reads;
+        self.clock += 1;
+        let arrival = self.clock;
         self.usage.queued_reads += 1;
         self.usage.waiting_reads += 1;
-        let connection = self.users.entry(user.clone()).or_default().connections.entry(address).or_default();
+        let connections =
+            &mut self.users.entry(user.clone()).or_insert(User { since: arrival, ..User::default() }).connections;
+        let connection = connections.entry(address).or_insert(Connection { since: arrival, ..Connection::default() });
         connection.waiting.insert(arrival, (bytes, grant));
         self.grant();
         Ticket { user, address, arrival }
@@ -127,31 +144,43 @@ impl State {
     }
 
     /// Returns the read whose user and connection together hold least, if they hold less than is free. So a connection
-    /// gets about a third of the pool, and a user at most half.
+    /// gets about a third of the pool, and a user half. Equals take turns.
     fn next(&self) -> Option<(Ticket, usize)> {
         let first_reads = self.users.iter().flat_map(|(id, user)| {
             user.connections.iter().filter_map(move |(address, connection)| {
                 let (arrival, (bytes, _)) = connection.waiting.first_key_value()?;
-                Some((user.bytes + connection.bytes, *arrival, id, *address, *bytes))
+                let order = (user.bytes + connection.bytes, user.since, connection.since);
+                (self.oversized_reservations == 0 || self.charge(*bytes) == *bytes)
+                    .then_some((order, *arrival, id, *address, *bytes))
             })
         });
-        let (held, arrival, user, address, bytes) = first_reads.min()?;
-        (held + self.usage.streamed_bytes < self.usage.pool_bytes)
+        let ((held, ..), arrival, user, address, bytes) = first_reads.min()?;
+        (held + self.charged_bytes < self.usage.pool_bytes)
             .then(|| (Ticket { user: user.clone(), address, arrival }, bytes))
+    }
+
+    fn charge(&self, bytes: usize) -> usize {
+        bytes.min(self.usage.pool_bytes / 2)
     }
 
     /// Also ends the ticket's wait, during which it has held nothing.
     fn resize(&mut self, ticket: &Ticket, mut from: usize, to: usize) {
+        let (mut released, charged) = (self.charge(from), self.charge(to));
         let user = self.users.entry(ticket.user.clone()).or_default();
         let connection = user.connections.entry(ticket.address).or_default();
         if let Some((_, grant)) = connection.waiting.remove(&ticket.arrival) {
             self.usage.waiting_reads -= 1;
-            from = 0;
+            (from, released) = (0, 0);
+            self.clock += 1;
+            (user.since, connection.since) = (self.clock, self.clock);
             // Fails if the read is cancelled.
             let _ = grant.send(());
         }
-        for total in [&mut self.usage.streamed_bytes, &mut user.bytes, &mut connection.bytes] {
-            *total = *total - from + to;
+        self.usage.streamed_bytes = self.usage.streamed_bytes - from + to;
+        self.oversized_reservations =
+            self.oversized_reservations - usize::from(from > released) + usize::from(to > charged);
+        for total in [&mut self.charged_bytes, &mut user.bytes, &mut connection.bytes] {
+            *total = *total - released + charged;
         }
         if connection.bytes == 0 && connection.waiting.is_empty() {
             user.connections.remove(&ticket.address);
@@ -163,6 +192,11 @@ impl State {
 }
 
 impl Reservation {
+    /// Returns whether other reads may have to wait for this memory.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.ticket.is_some()
+    }
+
     /// Replaces the estimate by the memory in use. It never waits, because that memory is allocated already.
     pub(super) fn resize(&mut self, bytes: usize) {
         let (before, mut state) = (std::mem::replace(&mut self.bytes, bytes), self.memory.0.lock());
@@ -227,6 +261,19 @@ mod tests {
         assert!(waiting.iter_mut().all(|read| read.now_or_never().is_none()));
         oversized.resize(1);
         for next in [1, 2, 0] {
+            assert!((&mut waiting[next]).now_or_never().is_some(), "{next}");
+        }
+    }
+
+    #[test]
+    fn oversized_reads_take_turns_and_leave_room() {
+        let (memory, [one, other]) = (ResponseMemory::new(100), [1, 2].map(|host| client(host, 0)));
+        let first = memory.reserve(&one, 500).now_or_never().unwrap();
+        assert!(!reserve_all(&memory, &other).is_empty());
+        let mut waiting = [&one, &one, &other].map(|client| memory.reserve(client, 500).boxed());
+        assert!(waiting.iter_mut().all(|read| read.now_or_never().is_none()));
+        drop(first);
+        for next in [0, 2, 1] {
             assert!((&mut waiting[next]).now_or_never().is_some(), "{next}");
         }
     }

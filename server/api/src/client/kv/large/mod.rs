@@ -116,7 +116,7 @@ async fn write_message(sections: Sections, writer: &mut Writer) -> Result<(), St
     writer.write(&[0]).await?;
     writer.write(&(sections.bytes() as u32).to_be_bytes()).await?;
     let mut field_start = Vec::new();
-    for section in sections {
+    for section in writer.begin(sections) {
         match section {
             Section::Encoded(fields) => writer.write(&fields).await?,
             Section::Pairs(tag, mut pairs) => {
@@ -132,7 +132,7 @@ async fn write_message(sections: Sections, writer: &mut Writer) -> Result<(), St
             }
         }
     }
-    writer.flush().await
+    writer.finish().await
 }
 
 fn with_trailers(frames: Frames) -> Body {

@@ -15,12 +15,18 @@ use crate::status;
 
 /// While a page is sent, it is in memory as rows, and as JSON of up to twice their size.
 const PAGE_COPIES: usize = 3;
+/// Matters if the values of a `RangeStream` grow from one chunk to the next.
+const MAX_CHUNK_BYTES: usize = 16 << 20;
 
 pub trait Read: Send + 'static {
     type Response: KvResponse;
 
-    /// May reduce the read.
-    fn size(&mut self, store: &Store) -> ReadSize;
+    /// Returns whether it has reduced a read of this size, toward `max_bytes` of memory.
+    fn shrink(&mut self, _size: ReadSize, _max_bytes: usize) -> bool {
+        false
+    }
+
+    fn size(&self, store: &Store) -> ReadSize;
     fn buffer(&self, store: &Store) -> Result<Self::Response, Error>;
     fn stream(&self, store: &Store) -> Result<Streamed<Self::Response>, Error>;
 }
@@ -28,7 +34,7 @@ pub trait Read: Send + 'static {
 impl Read for pb::RangeRequest {
     type Response = pb::RangeResponse;
 
-    fn size(&mut self, store: &Store) -> ReadSize {
+    fn size(&self, store: &Store) -> ReadSize {
         store.read_size(self)
     }
 
@@ -44,7 +50,7 @@ impl Read for pb::RangeRequest {
 impl Read for pb::TxnRequest {
     type Response = pb::TxnResponse;
 
-    fn size(&mut self, store: &Store) -> ReadSize {
+    fn size(&self, store: &Store) -> ReadSize {
         ranges(self).map(|range| store.read_size(range)).sum()
     }
 
@@ -76,14 +82,23 @@ pub async fn read<R: Read>(
     let limiter = if is_long { member.long_reads() } else { member.short_reads() };
     let (store, memory) = (member.store().clone(), member.response_memory().clone());
     let buffered = limiter.run(move || {
-        let size = request.size(&store);
-        if size.buffered_bytes <= LARGE_BYTES {
-            return ControlFlow::Break(request.buffer(&store).map(Reply::from));
+        loop {
+            let size = request.size(&store);
+            if size.buffered_bytes <= LARGE_BYTES {
+                return ControlFlow::Break(request.buffer(&store).map(Reply::from));
+            }
+            if request.shrink(size, MAX_CHUNK_BYTES) {
+                continue;
+            }
+            if let Some(reservation) = memory.try_reserve(size.buffered_bytes + page_bytes(size)) {
+                let message = request.buffer(&store);
+                return ControlFlow::Break(message.map(|message| reserved((message, Vec::new()), reservation, size)));
+            }
+            // A client that reads several streams in turn would otherwise wait for itself.
+            if !request.shrink(size, LARGE_BYTES) {
+                return ControlFlow::Continue((store, request, size));
+            }
         }
-        let Some(reservation) = memory.try_reserve(size.buffered_bytes + page_bytes(size)) else {
-            return ControlFlow::Continue((store, request, size));
-        };
-        ControlFlow::Break(request.buffer(&store).map(|message| reserved((message, Vec::new()), reservation, size)))
     });
     let reply = match buffered.await? {
         ControlFlow::Break(reply) => reply,

@@ -50,8 +50,9 @@ impl<R: KvResponse> Reply<R> {
 
     /// Also returns the message with placeholders for its pairs.
     pub(super) fn split(mut self) -> (R, Sections) {
-        let sections = self.message.take_sections(&mut self.stored.into_iter());
-        (self.message, sections.holding(self.reservation))
+        let mut sections = self.message.take_sections(&mut self.stored.into_iter());
+        sections.reservation = self.reservation;
+        (self.message, sections)
     }
 }
 

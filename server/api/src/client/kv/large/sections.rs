@@ -47,10 +47,10 @@ pub trait KvResponse: Message + Clone + Default + 'static {
 
 #[derive(Default)]
 pub struct Sections {
-    /// Encoded size of all sections, including those that have already been encoded.
+    /// Encoded size of all sections.
     bytes: usize,
-    sections: VecDeque<Section>,
-    _reservation: Option<Reservation>,
+    pub(super) list: VecDeque<Section>,
+    pub(super) reservation: Option<Reservation>,
 }
 
 pub enum Section {
@@ -103,7 +103,7 @@ impl Sections {
     }
 
     fn new(bytes: usize, section: Section) -> Self {
-        Self { bytes, sections: [section].into(), _reservation: None }
+        Self { bytes, list: [section].into(), reservation: None }
     }
 
     fn buffered(tag: u32, pairs: Vec<EncodedKeyValue>) -> Self {
@@ -120,10 +120,6 @@ impl Sections {
         self.chain(pairs)
     }
 
-    pub(super) fn holding(self, reservation: Option<Reservation>) -> Self {
-        Self { _reservation: reservation, ..self }
-    }
-
     /// Converts these sections to a field of another message.
     fn into_field(self, tag: u32) -> Self {
         let mut start = Vec::new();
@@ -134,10 +130,10 @@ impl Sections {
 
     fn chain(mut self, other: Self) -> Self {
         self.bytes += other.bytes;
-        for section in other.sections {
-            match (self.sections.back_mut(), section) {
+        for section in other.list {
+            match (self.list.back_mut(), section) {
                 (Some(Section::Encoded(before)), Section::Encoded(next)) => before.extend_from_slice(&next),
-                (_, section) => self.sections.push_back(section),
+                (_, section) => self.list.push_back(section),
             }
         }
         self
@@ -145,14 +141,6 @@ impl Sections {
 
     pub fn bytes(&self) -> usize {
         self.bytes
-    }
-}
-
-impl Iterator for Sections {
-    type Item = Section;
-
-    fn next(&mut self) -> Option<Section> {
-        self.sections.pop_front()
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Each body needs a task, because a connection doesn't poll the body of a stalled stream.
 
+use std::collections::VecDeque;
 use std::mem;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -20,14 +21,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use super::memory::ResponseMemory;
-use super::sections::Pairs;
+use super::memory::{Reservation, ResponseMemory};
+use super::sections::{Pairs, Section, Sections};
 use crate::client::kv::read_limiter::ReadLimiter;
 use crate::{coop, status};
 
 /// An ended response leaves up to three frames with its connection.
 const FRAME_BYTES: usize = 64 << 10;
-/// How long a client may read no frame while other reads wait for memory, and otherwise.
+/// How long a client may read no frame while other reads wait for its pool, and otherwise.
 const CONTENDED_STALL: Duration = Duration::from_secs(30);
 pub const MAX_STALL: Duration = Duration::from_mins(5);
 
@@ -45,18 +46,21 @@ pub struct Recipient {
 
 pub struct Writer {
     recipient: Recipient,
+    /// The memory of the current message.
+    reservation: Option<Reservation>,
     frame: Vec<u8>,
     sender: mpsc::Sender<Bytes>,
 }
 
 impl Recipient {
-    /// Returns what `write` has flushed, followed by its error.
+    /// Returns what `write` writes, followed by its error.
     pub fn send<F>(self, write: impl FnOnce(Writer) -> F) -> Frames
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let (sender, frames) = mpsc::channel(1);
-        let task = tokio::spawn(write(Writer { recipient: self, frame: Vec::new(), sender }).boxed());
+        let task =
+            tokio::spawn(write(Writer { recipient: self, reservation: None, frame: Vec::new(), sender }).boxed());
         coop::with_yields(ReceiverStream::new(frames), FRAME_BYTES).map(Ok).chain(error_of(task)).boxed()
     }
 }
@@ -69,6 +73,18 @@ pub fn error_of<T>(task: JoinHandle<Result<(), Status>>) -> impl Stream<Item = R
 }
 
 impl Writer {
+    /// Begins a message, and holds its memory until [`Self::finish`].
+    pub fn begin(&mut self, message: Sections) -> VecDeque<Section> {
+        self.reservation = message.reservation;
+        message.list
+    }
+
+    pub async fn finish(&mut self) -> Result<(), Status> {
+        self.flush().await?;
+        self.reservation = None;
+        Ok(())
+    }
+
     /// Returns `None` at the end.
     pub async fn next_page(&self, pairs: &mut Pairs) -> Result<Option<Vec<EncodedKeyValue>>, Status> {
         pairs.next_page(&self.recipient.page_reads).await
@@ -88,14 +104,15 @@ impl Writer {
         }
     }
 
-    pub async fn flush(&mut self) -> Result<(), Status> {
+    async fn flush(&mut self) -> Result<(), Status> {
         let (Recipient { client, memory, .. }, started) = (&self.recipient, Instant::now());
         loop {
             if let Ok(slot) = timeout(CONTENDED_STALL, self.sender.reserve()).await {
                 slot.map_err(|_| Status::cancelled("context canceled"))?.send(mem::take(&mut self.frame).into());
                 return Ok(());
             }
-            if memory.usage().waiting_reads > 0 || started.elapsed() >= MAX_STALL {
+            let is_awaited = self.reservation.as_ref().is_some_and(Reservation::is_awaited);
+            if (is_awaited && memory.usage().waiting_reads > 0) || started.elapsed() >= MAX_STALL {
                 break;
             }
         }
@@ -122,15 +139,15 @@ mod tests {
 
     use super::*;
 
-    /// Starts a response of ten frames that holds the whole pool.
+    /// Starts a response of ten frames that holds its client's whole share.
     async fn start() -> (ResponseMemory, Frames) {
         let recipient = Recipient::for_test();
         let memory = recipient.memory.clone();
         let reservation = memory.reserve(&Client::default(), 100).await;
         let frames = recipient.send(async move |mut writer| {
-            let _reservation = reservation;
+            writer.reservation = Some(reservation);
             writer.write(&vec![0; 10 * FRAME_BYTES]).await?;
-            writer.flush().await
+            writer.finish().await
         });
         (memory, frames)
     }
