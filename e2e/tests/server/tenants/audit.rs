@@ -3,7 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use etcd_client::{Client, Compare, CompareOp, GetOptions, MemberAddOptions, Permission, PutOptions, Txn, TxnOp};
+use etcd_client::{
+    Client, Compare, CompareOp, GetOptions, LockOptions, MemberAddOptions, Permission, PutOptions, Txn, TxnOp,
+};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::gateway::Gateway;
@@ -162,11 +164,17 @@ async fn member_refuses_only_writes_while_its_audit_log_fails() {
     let mut client = cluster.client().await.unwrap();
     let lease = client.lease_grant(600, None).await.unwrap().id();
     // The writer is idle after an acknowledged write.
-    fs::rename(&path, cluster.dir().join("audit-2000-01-01T00-00-00.000.log")).unwrap();
-    fs::create_dir(&path).unwrap();
+    let saved = cluster.dir().join("saved");
+    fs::rename(&path, &saved).unwrap();
+    std::os::unix::fs::symlink(cluster.dir(), &path).unwrap();
 
-    let unrecorded = client.put("k", "", None).await.unwrap_err();
+    let unrecorded = client.lock("lock", Some(LockOptions::new().with_lease(lease))).await.unwrap_err();
     assert!(unrecorded.to_string().contains("has taken effect"), "{unrecorded}");
+    let released = async || {
+        let holders = client.get("lock", Some(GetOptions::new().with_prefix())).await.unwrap().count();
+        Ok(Check::from_result((holders == 0).then_some(()).ok_or("held")))
+    };
+    wait::until("the release of the lock", TIMEOUT, released).await.unwrap();
     let refused = async || Ok(Check::from_result(client.put("k", "", None).await.err().ok_or("accepted")));
     let refusal = wait::until("a refusal", TIMEOUT, refused).await.unwrap();
     assert!(refusal.to_string().contains("--audit-log-path"), "{refusal}");
@@ -175,14 +183,13 @@ async fn member_refuses_only_writes_while_its_audit_log_fails() {
     cluster.member(0).ready().await.unwrap();
     assert!(cluster.member(0).get("/metrics").await.unwrap().1.contains("\nquorate_audit_stalled 1\n"));
 
-    fs::remove_dir(&path).unwrap();
+    fs::rename(saved, &path).unwrap();
     let accepted = async || Ok(Check::from_result(client.put("k", "", None).await));
     let last = wait::until("the recovery", TIMEOUT, accepted).await.unwrap().header().unwrap().revision();
     let records = search(&etcdctl(cluster.member(0)), &["--kind=write,lease", "--limit=10000"]).await;
     assert_has(&records, json!({"method": "LeaseGrant", "result": "OK"}));
-    for revision in 2..=last {
-        assert_has(&records, json!({"method": "Put", "revision": revision}));
-    }
+    assert_has(&records, json!({"method": "Lock", "revision": 2}));
+    assert_has(&records, json!({"method": "Put", "revision": last}));
 }
 
 #[tokio::test]
@@ -209,6 +216,9 @@ async fn acknowledged_write_survives_kill_and_search_reports_gaps() {
     }
     let shown = ctl.run(&["audit", "last"]).await.unwrap();
     assert!(shown.stdout.is_empty() && shown.stderr.contains("oldest audit log file begins at"), "{shown:?}");
+    assert!(!shown.stderr.contains("moved or emptied"), "{shown:?}");
+    fs::remove_file(path).unwrap();
+    assert!(ctl.run(&["audit", "last"]).await.unwrap().stderr.contains("moved or emptied"));
 }
 
 #[tokio::test]

@@ -10,13 +10,16 @@ use quorate_telemetry::rotation;
 
 use super::line;
 
-/// Calls `visit` with blocks of whole lines, newest block first, until it breaks.
+/// Calls `visit` with blocks of whole lines, newest block first, until it breaks. An empty block separates files.
 pub(super) fn read_backwards(path: &Path, mut visit: impl FnMut(&str) -> ControlFlow<()>) -> io::Result<()> {
     // In this order, a concurrent rotation can repeat a file, but not hide one.
     let current = File::open(path);
     let backups = rotation::backups(path)?;
     let mut buffer = vec![0; line::MAX_BYTES];
-    for file in iter::once(current).chain(backups.iter().map(File::open)) {
+    for (at, file) in iter::once(current).chain(backups.iter().map(File::open)).enumerate() {
+        if at > 0 && visit("").is_break() {
+            return Ok(());
+        }
         let file = match file {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             file => file?,

@@ -18,6 +18,8 @@ pub(super) enum Marker {
     Stop,
     /// Lines were dropped since the previous one.
     Dropped,
+    /// This file continues the one that the member has just renamed.
+    Rotated,
 }
 
 impl Marker {
@@ -27,6 +29,7 @@ impl Marker {
             Self::Restart => "restart",
             Self::Stop => "stop",
             Self::Dropped => "dropped lines",
+            Self::Rotated => "rotated",
         }
     }
 
@@ -50,6 +53,8 @@ pub(super) struct Gaps {
     since_unix_ms: i64,
     /// The last line, if it was a marker. The next one shows when its gap began.
     newer: Option<(Timestamp, Marker)>,
+    /// Whether the current file has a [`Marker::Rotated`].
+    continues_older_file: bool,
     reasons: Vec<String>,
 }
 
@@ -66,8 +71,13 @@ impl Gaps {
     pub fn visit(&mut self, text: &str) {
         let Some(record) = self.needs(text).then(|| line::decode(text)).flatten() else { return };
         let time = Timestamp::from_microsecond(record.unix_us).unwrap_or_default();
-        let mut markers = [Marker::FirstStart, Marker::Restart, Marker::Stop, Marker::Dropped].into_iter();
+        let mut markers =
+            [Marker::FirstStart, Marker::Restart, Marker::Stop, Marker::Dropped, Marker::Rotated].into_iter();
         let marker = markers.find(|marker| has_marker(text) && marker.subject() == record.subject);
+        if marker == Some(Marker::Rotated) {
+            self.continues_older_file = true;
+            return;
+        }
         let (end, cause) = match std::mem::replace(&mut self.newer, marker.map(|marker| (time, marker))) {
             Some((end, Marker::Dropped)) => (end, "it dropped lines"),
             Some((end, Marker::FirstStart | Marker::Restart)) if marker != Some(Marker::Stop) => {
@@ -76,6 +86,13 @@ impl Gaps {
             _ => return,
         };
         self.add(end, format!("{cause} between {time:.0} and {end:.0}"));
+    }
+
+    /// Notes that the lines before `oldest` are in another file.
+    pub fn older_file(&mut self, oldest: Timestamp) {
+        if !std::mem::take(&mut self.continues_older_file) {
+            self.add(oldest, format!("its audit log was moved or emptied before {oldest:.0}"));
+        }
     }
 
     /// Notes that there is no line before `oldest`.

@@ -32,8 +32,8 @@ use writer::{OnFull, STALL_TIMEOUT, Writer};
 
 use crate::{Call, Kind};
 
-/// A member also starts while its log is stalled.
-const START_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long startup and maintenance wait for their lines. Both must work while the log is stalled.
+const OPTIONAL_WAIT: Duration = Duration::from_secs(1);
 const REFUSAL: &str = "etcdserver: this member refuses writes because it cannot write its audit log; check the disk of \
                        --audit-log-path, or use another member";
 const UNRECORDED: &str = "etcdserver: the request has taken effect, but this member cannot write its audit log; check the \
@@ -42,15 +42,22 @@ const UNRECORDED: &str = "etcdserver: the request has taken effect, but this mem
 /// The [`Call::path`] of a revocation that no client has requested.
 pub const LEASE_EXPIRY: &str = "LeaseExpiry";
 
-/// A line that must be written before its request is acknowledged. It has no number if the log is closed.
-pub struct PendingLine(Arc<Writer>, Option<u64>);
+/// A line to write before its request is acknowledged.
+pub struct PendingLine {
+    writer: Arc<Writer>,
+    /// `None` if the line was dropped.
+    number: Option<u64>,
+    is_required: bool,
+}
 
 impl PendingLine {
     pub async fn written(self) -> Result<(), Status> {
-        match self.1 {
-            Some(number) if self.0.wait_for(number, STALL_TIMEOUT).await => Ok(()),
-            _ => Err(Status::unavailable(UNRECORDED)),
-        }
+        let timeout = if self.is_required { STALL_TIMEOUT } else { OPTIONAL_WAIT };
+        let is_written = match self.number {
+            Some(number) => self.writer.wait_for(number, timeout).await,
+            None => false,
+        };
+        if is_written || !self.is_required { Ok(()) } else { Err(Status::unavailable(UNRECORDED)) }
     }
 }
 
@@ -94,7 +101,7 @@ impl Audit {
         if let Some(Log { writer, .. }) = &self.log
             && let Some(number) = writer.push(&marker.line(Timestamp::now(), &self.member), OnFull::Keep)
         {
-            writer.wait_for(number, START_TIMEOUT).await;
+            writer.wait_for(number, OPTIONAL_WAIT).await;
         }
     }
 
@@ -128,7 +135,12 @@ impl Audit {
         let log = log?;
         let is_admitted_write = log.guards(call) && call.outcome.error != REFUSAL && call.path != LEASE_EXPIRY;
         let number = log.writer.push(&line, if is_admitted_write { OnFull::Keep } else { OnFull::Drop });
-        (is_admitted_write && call.outcome.code == Code::Ok).then(|| PendingLine(log.writer.clone(), number))
+        let waits = is_admitted_write || (log.refuses_writes && call.kind == Kind::Maintenance);
+        (waits && call.outcome.code == Code::Ok).then(|| PendingLine {
+            writer: log.writer.clone(),
+            number,
+            is_required: is_admitted_write,
+        })
     }
 
     /// Writes the queued lines and stops the writer. Blocks, but gives up on a stalled disk.

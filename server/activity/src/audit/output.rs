@@ -44,8 +44,9 @@ impl Output {
         }
     }
 
-    /// Writes the batch and empties it. After an error, the batch holds what remains to be written.
-    pub(super) fn drain(&mut self, batch: &mut Vec<u8>) -> io::Result<()> {
+    /// Writes the batch and empties it. After an error, the batch holds what remains to be written. After a
+    /// rotation, `first_line` precedes it.
+    pub(super) fn drain(&mut self, batch: &mut Vec<u8>, first_line: impl FnOnce() -> String) -> io::Result<()> {
         match self {
             Self::File { path, rotation, syncs } => {
                 if let Some(rotation) = *rotation
@@ -53,6 +54,7 @@ impl Output {
                     && size + batch.len() as u64 > rotation.max_size_bytes
                 {
                     rotation::rename(path, rotation)?;
+                    batch.splice(..0, first_line().into_bytes());
                     rotation::delete_old(path, rotation)?;
                 }
                 append(open_file(path)?, batch, *syncs).map(|()| batch.clear())
@@ -130,7 +132,7 @@ mod tests {
         let config = AuditLog { path: path.clone(), rotation: Some(limits), ..AuditLog::default() };
         let mut output = Output::open(&config).unwrap();
         for number in 1..=7 {
-            output.drain(&mut format!("{number}\n").into_bytes()).unwrap();
+            output.drain(&mut format!("{number}\n").into_bytes(), String::new).unwrap();
         }
         let files = [vec![path.clone()], rotation::backups(&path).unwrap()].concat();
         let texts: Vec<String> = files.iter().map(|file| fs::read_to_string(file).unwrap()).collect();

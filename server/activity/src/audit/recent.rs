@@ -18,7 +18,8 @@ const MAX_BYTES_PER_CATEGORY: usize = 1 << 20;
 pub(super) enum Category {
     OneKey,
     ManyKeys,
-    Expiry,
+    /// Expired leases, unlocks and resignations.
+    Routine,
     Admin,
     /// Failed administrative changes, and deletions that may have taken effect despite their error.
     Failed,
@@ -27,7 +28,9 @@ pub(super) enum Category {
 impl Category {
     pub(super) fn of(call: &Call) -> Option<Self> {
         match (call.kind, call.outcome.code, call.outcome.deleted) {
-            (Kind::Delete, ..) if call.path == super::LEASE_EXPIRY => Some(Self::Expiry),
+            (Kind::Delete, Code::Ok, 1..) if matches!(call.method(), super::LEASE_EXPIRY | "Unlock" | "Resign") => {
+                Some(Self::Routine)
+            }
             (Kind::Delete, Code::Ok, 1) => Some(Self::OneKey),
             (Kind::Delete, Code::Ok, 2..) => Some(Self::ManyKeys),
             (Kind::Admin, Code::Ok, _) => Some(Self::Admin),

@@ -198,6 +198,9 @@ impl Scan {
                 result = Err(format!("the search timed out at {reached:.0}; read its files for older records"));
                 return ControlFlow::Break(());
             }
+            if block.is_empty() {
+                self.gaps.older_file(reached);
+            }
             if self.may_match(block) || self.gaps.needs(block) {
                 for line in block.lines().rev() {
                     self.gaps.visit(line);

@@ -161,6 +161,7 @@ impl Writer {
 
     fn run(&self, mut output: Output) {
         let mut batch = Vec::new();
+        let rotated = || Marker::Rotated.line(Timestamp::now(), &self.member);
         let mut state = self.state.lock();
         loop {
             self.has_work.wait_while(&mut state, |state| state.lines.is_empty() && !state.is_closed);
@@ -174,7 +175,7 @@ impl Writer {
             let end = state.queued;
             state.is_dropping = false;
             state.writing_since = Some(Instant::now());
-            while let Err(error) = MutexGuard::unlocked(&mut state, || output.drain(&mut batch)) {
+            while let Err(error) = MutexGuard::unlocked(&mut state, || output.drain(&mut batch, rotated)) {
                 if !mem::replace(&mut state.has_failed, true) {
                     let log = || tracing::error!(%error, "failed to write to --audit-log-path; retrying");
                     MutexGuard::unlocked(&mut state, log);

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::auth::Credentials;
 use super::decode_error;
-use super::hook::{Description, PendingCall};
+use super::hook::{Description, Effect, PendingCall};
 use super::kv::quota;
 use super::member::Member;
 use crate::status;
@@ -129,11 +129,11 @@ impl Lease for Service {
         let (credentials, request) = Credentials::split(request);
         let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
         let response = self.member.propose(&credentials, request).await?;
-        let apply::Response::LeaseRevoke(mut response) = response else {
+        let apply::Response::LeaseRevoke(mut response, keys) = response else {
             return Err(status::wrong_response());
         };
         self.member.fill_header(&mut response.header);
-        Ok(Response::new(response))
+        Ok(Effect::Revoked(keys).attach(response))
     }
 
     async fn lease_keep_alive(

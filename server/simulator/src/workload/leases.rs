@@ -154,7 +154,7 @@ impl Leases {
         self.spawn_request(cluster, member, id, move |components| async move {
             let lease_revoke = Some(pb::LeaseRevokeRequest { id });
             match components.raft.propose(pb::InternalRaftRequest { lease_revoke, ..Default::default() }).await? {
-                apply::Response::LeaseRevoke(pb::LeaseRevokeResponse { header: Some(header) }) => {
+                apply::Response::LeaseRevoke(pb::LeaseRevokeResponse { header: Some(header) }, _) => {
                     Ok(LeaseResponse::Revoked(header.revision))
                 }
                 _ => Ok(LeaseResponse::Missing),

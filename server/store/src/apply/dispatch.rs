@@ -70,7 +70,7 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
         return lease::grant(exec, &request).map(Response::LeaseGrant);
     }
     if let Some(request) = lease_revoke {
-        return lease::revoke(exec, &request).map(Response::LeaseRevoke);
+        return lease::revoke(exec, &request);
     }
     if let Some(request) = lease_checkpoint {
         return Ok(Response::LeaseCheckpoint(lease::checkpoint(exec, &request)));

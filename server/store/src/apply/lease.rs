@@ -3,11 +3,11 @@
 use quorate_machine::mark;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{execution::Execution, header};
+use super::{Response, execution::Execution, header};
 use crate::{
     backend::Family,
     error::{Error, RequestError},
-    lease::{MAX_TTL_SECONDS, row_key},
+    lease::{MAX_TTL_SECONDS, RevokedKeys, row_key},
 };
 
 /// Grants a lease. The member that proposed the request has already chosen the ID and enforced the minimum TTL.
@@ -33,23 +33,22 @@ pub(super) fn grant(
 }
 
 /// Revokes a lease and deletes its keys. All deletions have the same revision and are in key order.
-pub(super) fn revoke(
-    exec: &mut Execution<'_>,
-    request: &pb::LeaseRevokeRequest,
-) -> Result<pb::LeaseRevokeResponse, Error> {
+pub(super) fn revoke(exec: &mut Execution<'_>, request: &pb::LeaseRevokeRequest) -> Result<Response, Error> {
     let id = request.id;
     let Some((_, row)) = exec.state.leases.row(id) else {
         mark!("store: revoked lease is already gone");
         return Err(RequestError::LeaseNotFound.into());
     };
     exec.counts.revoked += 1;
-    for key in exec.state.leases.remove(id) {
+    let keys = exec.state.leases.remove(id);
+    let revoked = RevokedKeys::new(keys.iter());
+    for key in keys {
         debug_assert!(exec.state.index.get(&key, i64::MAX).is_some(), "a lease has only live keys");
         exec.counts.deletes += 1;
         exec.delete_key(&key)?;
     }
     exec.write_row(Family::Lease, row_key(id), None, Some(row.len()));
-    Ok(pb::LeaseRevokeResponse { header: header(exec.revision()) })
+    Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse { header: header(exec.revision()) }, revoked))
 }
 
 /// Records the remaining TTLs of leases. Ignores leases that were revoked after the request was proposed.

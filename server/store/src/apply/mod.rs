@@ -32,6 +32,7 @@ pub use rules::Rules;
 pub use writer::Writer;
 
 use super::error::RequestError;
+use super::lease::RevokedKeys;
 use super::policy::{FENCE, Update};
 
 /// A committed log entry.
@@ -90,7 +91,7 @@ pub enum Response {
     Txn(pb::TxnResponse),
     Compaction(pb::CompactionResponse),
     LeaseGrant(pb::LeaseGrantResponse),
-    LeaseRevoke(pb::LeaseRevokeResponse),
+    LeaseRevoke(pb::LeaseRevokeResponse, RevokedKeys),
     LeaseCheckpoint(pb::LeaseCheckpointResponse),
     Alarm(pb::AlarmResponse),
     /// The new token of the authenticated user.

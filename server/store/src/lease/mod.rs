@@ -1,6 +1,7 @@
 //! Leases and their attached keys. This module only stores TTLs; the leader's lease job tracks expiry.
 
 mod changes;
+mod revoked;
 
 use std::collections::{BTreeSet, HashMap, btree_set};
 
@@ -9,6 +10,7 @@ use prost::Message;
 use quorate_proto::leasepb;
 
 pub use changes::LeaseChange;
+pub use revoked::RevokedKeys;
 
 /// The longest TTL that etcd allows, in seconds.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;

@@ -16,7 +16,7 @@ fn revoke_deletes_attached_keys_in_one_revision() {
         }
         subject.put("d", "1");
         assert_eq!(attached(&subject, 7), ["a", "b", "c"]);
-        let Ok(Response::LeaseRevoke(response)) = subject.apply(revoke(7)) else { panic!() };
+        let Ok(Response::LeaseRevoke(response, _)) = subject.apply(revoke(7)) else { panic!() };
         assert_eq!(response.header.unwrap().revision, 6);
         assert_eq!(keys(&subject.range(range("\0", "\0")).kvs), ["d"]);
         assert_eq!((subject.store.lease(7), subject.store.leases()), (None, vec![]));

@@ -227,10 +227,12 @@ impl Model {
             }),
             Action::Revoke(id) if !self.leases.remove(id) => return Err(RequestError::LeaseNotFound),
             Action::Revoke(id) => {
-                let before = self.now.len();
+                let leased = self.now.values().filter(|pair| pair.lease == *id);
+                let ranges: Vec<_> = leased.map(|pair| (pair.key.clone(), Bytes::new())).collect();
                 self.now.retain(|_, pair| pair.lease != *id);
-                self.changed = self.now.len() != before;
-                Response::LeaseRevoke(pb::LeaseRevokeResponse { header: header(self.revision()) })
+                self.changed = !ranges.is_empty();
+                let keys = quorate_store::lease::RevokedKeys { count: ranges.len(), ranges };
+                Response::LeaseRevoke(pb::LeaseRevokeResponse { header: header(self.revision()) }, keys)
             }
             Action::Read(request) => Response::Range(self.range(request)?),
         })

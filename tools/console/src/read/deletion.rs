@@ -20,8 +20,7 @@ pub(crate) async fn before_deletion(cluster: &Cluster, prefix: &Bytes, revision:
     let request = AuditRequest { prefix: prefix.clone(), kinds, limit: RECORDS_MAX, ..Default::default() };
     // Without records, as on etcd, the search below still works.
     let mut records = cluster.audit(request).await.unwrap_or_default().records;
-    // These are routine, and would hide a mistaken deletion before them.
-    records.retain(|record| !matches!(&*record.method, "LeaseExpiry" | "Unlock" | "Resign"));
+    records.retain(|record| !is_routine(record));
     let recorded = last_deletion(&records, &range, revision);
     let KeyRange { key, range_end } = range;
     let request = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
@@ -45,6 +44,11 @@ fn last_deletion(records: &[AuditRecord], prefix: &KeyRange, revision: i64) -> O
     });
     let revisions = deletions.next()?.iter().map(|record| record.revision);
     revisions.clone().min().zip(revisions.max())
+}
+
+/// Returns true for the end of a lease, a lock or a leadership, which nobody restores.
+pub(crate) fn is_routine(record: &AuditRecord) -> bool {
+    matches!(&*record.method, "LeaseExpiry" | "Unlock" | "Resign")
 }
 
 pub(crate) fn deleted_ranges(record: &AuditRecord) -> impl Iterator<Item = KeyRange> {

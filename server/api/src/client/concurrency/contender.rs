@@ -8,11 +8,13 @@ use quorate_backoff::Backoff;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::response_op::Response;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::local_client::{LocalClient, watch_delete};
 use super::request;
+use crate::client::hook::Effect;
 
 /// TTL in seconds of the lease granted to a caller that supplies none. It is never renewed. Same as etcd's default
 /// session TTL.
@@ -62,6 +64,8 @@ pub(super) struct Acquired {
     pub put_header: Option<pb::ResponseHeader>,
     /// Header of the read that found this key to be the oldest in the queue, and thus the winner.
     pub acquired_header: Option<pb::ResponseHeader>,
+    /// Must be attached to the response.
+    pub effect: Effect,
 }
 
 struct Contender {
@@ -114,7 +118,10 @@ async fn run(client: LocalClient, params: Params, cancel: CancellationToken) -> 
     };
     let Enqueued { header, put_revision, created, is_first } = enqueued;
     let (revision, is_new) = (created.unwrap_or(put_revision), created.is_none());
-    let won = Acquired { key: key.clone(), revision, lease: lease.id, put_header: header, acquired_header: header };
+    let (acknowledge, mut acknowledged) = mpsc::channel(1);
+    let effect = Effect::Acquired(acknowledge);
+    let won =
+        Acquired { key: key.clone(), revision, lease: lease.id, put_header: header, acquired_header: header, effect };
     if is_first && !is_new {
         // An earlier RPC with this lease already won. Return now, so that cancelling this RPC can't delete the key.
         return Ok(won);
@@ -134,6 +141,13 @@ async fn run(client: LocalClient, params: Params, cancel: CancellationToken) -> 
     };
     if outcome.is_err() {
         contender.withdraw().await;
+    } else {
+        // The request can still fail, while it waits for the audit log.
+        tokio::spawn(async move {
+            if acknowledged.recv().await.is_none() {
+                contender.withdraw().await;
+            }
+        });
     }
     outcome
 }

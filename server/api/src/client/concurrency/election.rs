@@ -11,7 +11,7 @@ use super::contender::{Lease, Params, contend, first_kv};
 use super::local_client::{CoreServices, LocalClient};
 use super::observe::{self, LeaderStream};
 use super::request;
-use crate::client::hook::with_deleted;
+use crate::client::hook::Effect;
 use crate::status;
 
 pub struct Service {
@@ -33,7 +33,7 @@ impl Election for Service {
         let entry = Params { name: name.clone(), lease, value, lost_error: status::not_elected };
         let won = contend(client, entry).await.map_err(status::erase_code)?;
         let leader = pb::LeaderKey { name, key: won.key, rev: won.revision, lease: won.lease };
-        Ok(Response::new(pb::CampaignResponse { header: won.put_header, leader: Some(leader) }))
+        Ok(won.effect.attach(pb::CampaignResponse { header: won.put_header, leader: Some(leader) }))
     }
 
     async fn proclaim(&self, request: Request<pb::ProclaimRequest>) -> Result<Response<pb::ProclaimResponse>, Status> {
@@ -67,6 +67,7 @@ impl Election for Service {
         let leader = leader.ok_or_else(status::leader_not_given)?;
         let resigned = client.txn(request::resign(&leader.key, leader.rev)).await.map_err(status::erase_code)?;
         // A missing key has the create revision 0.
-        Ok(with_deleted(pb::ResignResponse { header: resigned.header }, (resigned.succeeded && leader.rev != 0).into()))
+        let effect = Effect::Deleted((resigned.succeeded && leader.rev != 0).into());
+        Ok(effect.attach(pb::ResignResponse { header: resigned.header }))
     }
 }

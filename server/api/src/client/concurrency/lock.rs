@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::contender::{Params, contend};
 use super::local_client::{CoreServices, LocalClient};
-use crate::client::hook::with_deleted;
+use crate::client::hook::Effect;
 use crate::status;
 
 pub struct Service {
@@ -28,12 +28,12 @@ impl Lock for Service {
         let (client, pb::LockRequest { name, lease }) = LocalClient::from_request(&self.services, request);
         let entry = Params { name, lease, value: Bytes::new(), lost_error: status::session_expired };
         let won = contend(client, entry).await.map_err(status::erase_code)?;
-        Ok(Response::new(pb::LockResponse { header: won.acquired_header, key: won.key }))
+        Ok(won.effect.attach(pb::LockResponse { header: won.acquired_header, key: won.key }))
     }
 
     async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockResponse>, Status> {
         let (client, pb::UnlockRequest { key }) = LocalClient::from_request(&self.services, request);
         let deleted = client.delete(key).await.map_err(status::erase_code)?;
-        Ok(with_deleted(pb::UnlockResponse { header: deleted.header }, deleted.deleted))
+        Ok(Effect::Deleted(deleted.deleted).attach(pb::UnlockResponse { header: deleted.header }))
     }
 }

@@ -2,12 +2,13 @@
 
 use quorate_activity::audit::LEASE_EXPIRY;
 use quorate_activity::{Call, Kind};
-use quorate_consensus as consensus;
+use quorate_consensus::Error;
 use quorate_jobs::{ExpiryObserver, Revocation};
 use quorate_store::apply::Response;
+use quorate_store::lease::RevokedKeys;
 use tonic::Code;
 
-use super::revoked::RevokedKeys;
+use super::effect::{Effect, deleted_ranges};
 use crate::client::Member;
 
 /// Recorded on drop, because a revocation may take effect after its term has ended.
@@ -20,19 +21,22 @@ impl ExpiryObserver for Member {
     fn observe(&self, lease: i64, revocation: Revocation) -> Revocation {
         let member = self.clone();
         Box::pin(async move {
-            let keys = member.read_lease_keys(lease, RevokedKeys::new).await.unwrap_or_default();
-            let kind = if keys.count == 0 { Kind::Lease } else { Kind::Delete };
+            // These matter only if the outcome stays unknown, so they must not delay the revocation.
+            let keys = member.store().try_with_lease_keys(lease, RevokedKeys::new).unwrap_or_default();
+            let call =
+                Call { path: LEASE_EXPIRY, kind: Kind::Delete, lease, keys: deleted_ranges(&keys), ..Call::default() };
             let mut pending = PendingExpiry { member, call: None };
-            let call = Call { path: LEASE_EXPIRY, kind, lease, keys: keys.ranges, ..Call::default() };
-            let outcome = &mut pending.call.insert(call).outcome;
+            let call = pending.call.insert(call);
             let result = revocation.await;
             match &result {
-                Ok(Response::LeaseRevoke(response)) => {
-                    (outcome.code, outcome.deleted) = (Code::Ok, keys.count as i64);
-                    outcome.revision = response.header.map_or(0, |header| header.revision);
+                Ok(Response::LeaseRevoke(response, keys)) => {
+                    Effect::Revoked(keys.clone()).describe(call);
+                    call.kind = if keys.count == 0 { Kind::Lease } else { Kind::Delete };
+                    call.outcome.code = Code::Ok;
+                    call.outcome.revision = response.header.map_or(0, |header| header.revision);
                 }
-                Ok(_) | Err(consensus::Error::Refused(_)) => pending.call = None,
-                Err(error) => (outcome.code, outcome.error) = (Code::Unavailable, error.to_string()),
+                Ok(_) | Err(Error::Refused(_) | Error::NotLeader | Error::Overloaded) => pending.call = None,
+                Err(error) => (call.outcome.code, call.outcome.error) = (Code::Unavailable, error.to_string()),
             }
             result
         })

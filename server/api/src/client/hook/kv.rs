@@ -85,7 +85,7 @@ impl Kv for Hooked<kv::Service> {
         call.may_be_slow = true;
         let result = self.service.compact(&call.credentials, request).await;
         call.observe(result.as_ref());
-        result.map(Response::new)
+        call.finish().await.and(result).map(Response::new)
     }
 
     async fn range_stream(

@@ -4,16 +4,17 @@
 //! messages, and [`admission`] applies the user's limit. [`expiry`] records the leases that expire.
 
 mod admission;
+mod effect;
 mod expiry;
 mod kv;
 mod request;
 mod response;
-mod revoked;
 mod services;
 
 use std::task::{Poll, ready};
 use std::time::Instant;
 
+pub use effect::Effect;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use quorate_activity::audit::{Audit, PendingLine};
@@ -21,9 +22,9 @@ use quorate_activity::holders::Holders;
 use quorate_activity::rate::{RangePermit, RateLimiter};
 use quorate_activity::top::Top;
 use quorate_activity::{Kind, slow};
+use quorate_store::lease::RevokedKeys;
 use quorate_telemetry::metrics::Counter;
 pub use request::Description;
-pub use response::with_deleted;
 pub use services::Hooked;
 use tonic::{Code, Status};
 
@@ -63,7 +64,8 @@ pub struct PendingCall {
     is_recorded: bool,
     /// Whether the latency is compared with `--warning-unary-request-duration`.
     may_be_slow: bool,
-    revoked: revoked::RevokedKeys,
+    /// The keys of a lease before its revocation, in case the outcome stays unknown.
+    revoked: RevokedKeys,
     permit: Option<RangePermit>,
 }
 
@@ -97,7 +99,7 @@ impl PendingCall {
         self.permit = admission::admit(&self.member, &self.credentials, &self.request).await?;
         if self.request.revokes_lease {
             let id = self.request.call.lease;
-            self.revoked = self.member.read_lease_keys(id, revoked::RevokedKeys::new).await?;
+            self.revoked = self.member.read_lease_keys(id, RevokedKeys::new).await?;
         }
         Ok(())
     }
@@ -138,9 +140,6 @@ impl PendingCall {
         let call = &mut self.request.call;
         call.outcome.code = Code::Ok;
         call.outcome.response_bytes += response.encoded_len();
-        // Only now is it known that the client may access these keys.
-        call.outcome.deleted += self.revoked.count as i64;
-        call.keys.append(&mut self.revoked.ranges);
         response.summarize(&mut self.request);
     }
 
@@ -181,7 +180,7 @@ impl PendingCall {
         // A revocation with an unknown outcome may have deleted its keys. Unlike `top`, the audit search hides them from
         // a client that may not read them.
         if matches!(call.outcome.code, Code::Cancelled | Code::Unavailable) {
-            call.keys.append(&mut self.revoked.ranges);
+            call.keys.extend(effect::deleted_ranges(&self.revoked));
         }
         if matches!(call.kind, Kind::Lease | Kind::Renewal) || self.request.revokes_lease || self.request.acquires_lock
         {

@@ -8,16 +8,6 @@ use quorate_proto::{insight, policy, takeover};
 
 use super::request::Description;
 
-/// Response extension with the number of deleted keys, for a message that lacks it.
-#[derive(Clone)]
-pub(super) struct Deleted(pub i64);
-
-pub fn with_deleted<T>(message: T, keys: i64) -> tonic::Response<T> {
-    let mut response = tonic::Response::new(message);
-    response.extensions_mut().insert(Deleted(keys));
-    response
-}
-
 pub trait Summarize: Message {
     /// The default is for responses without a header.
     fn summarize(&self, _: &mut Description) {}

@@ -6,8 +6,8 @@ use quorate_proto::{insight, policy, takeover};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::request::{Describe, Description};
-use super::response::{Deleted, Summarize};
-use super::{Messages, PendingCall};
+use super::response::Summarize;
+use super::{Effect, Messages, PendingCall};
 use crate::client::auth::Credentials;
 use crate::client::member::Member;
 use crate::client::{self, concurrency};
@@ -29,10 +29,13 @@ async fn unary<T: Summarize>(mut call: PendingCall, handler: Handler<'_, T>) -> 
     call.may_be_slow = true;
     let result = handler.await;
     call.observe(result.as_ref().map(Response::get_ref));
-    if let Some(Deleted(keys)) = result.as_ref().ok().and_then(|response| response.extensions().get()) {
-        call.request.call.outcome.deleted = *keys;
+    let mut response = result?;
+    let effect = response.extensions_mut().remove::<Effect>().inspect(|effect| effect.describe(&mut call.request.call));
+    call.finish().await?;
+    if let Some(effect) = effect {
+        effect.acknowledge();
     }
-    call.finish().await.and(result)
+    Ok(response)
 }
 
 /// Serves an RPC that is recorded when its response stream ends.

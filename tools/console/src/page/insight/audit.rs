@@ -12,7 +12,7 @@ use crate::command::{for_key, with_flags};
 use crate::html::{Html, html};
 use crate::link::Link;
 use crate::page::components::{button, card, command, empty, note, remarks, table};
-use crate::read::deletion::deleted_ranges;
+use crate::read::deletion::{deleted_ranges, is_routine};
 use crate::text;
 
 pub(crate) struct AuditView<'a> {
@@ -90,7 +90,7 @@ impl AuditView<'_> {
 /// Returns the longest prefix of all keys that a request deleted under the `shown` prefix.
 fn deleted_prefix(record: &AuditRecord, shown: &Bytes) -> Option<Bytes> {
     // Keys with a lease aren't restored.
-    if record.deleted == 0 || record.method == "LeaseRevoke" {
+    if record.deleted == 0 || record.method == "LeaseRevoke" || is_routine(record) {
         return None;
     }
     let mut prefix = deleted_ranges(record).next()?.key;
