@@ -150,6 +150,7 @@ impl Cluster {
         for (word, threads) in [(OneThread, "1"), (EightThreads, "8")] {
             command.envs(self.trial.has(word).then_some(("GOMAXPROCS", threads)));
         }
+        command.envs(self.trial.has(Condition::SmallMemoryBudget).then_some(("GOMEMLIMIT", "64MiB")));
         // etcd always takes this risk, and ignores the variable.
         command.envs(self.trial.has(Condition::DnsStale).then_some(("ETCD_UNSAFE_ADVERTISE_SOURCE_ADDRESS", "true")));
         self.machines.start(at, command)?;

@@ -52,6 +52,8 @@ async fn set(cluster: &mut Cluster, at: usize, condition: Condition, is_on: bool
         Condition::IdleDrops if is_on => {}
         Condition::IdleDrops => cluster.machines.drop_idle_connections(at, None).await?,
         Condition::ExpiredCertificates => cluster.issue_peer_certificate(at, is_on)?,
+        // `Cluster::start` sets it.
+        Condition::SmallMemoryBudget => {}
         Condition::CpuThrottling => member.cgroup.limit_cpu(is_on.then_some(15_000))?,
     }
     Ok(())

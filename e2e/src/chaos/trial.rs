@@ -104,6 +104,8 @@ pub enum Condition {
     ExpiredCertificates,
     /// A member gets 15 ms of CPU time in 100 ms.
     CpuThrottling,
+    /// `GOMEMLIMIT` is 64 MiB.
+    SmallMemoryBudget,
 }
 
 /// "The leader" is m0, which leads when the conditions begin, and "a follower" is m1. So both servers lose the same
