@@ -228,6 +228,13 @@ pub fn original_code(status: &Status) -> Code {
     std::error::Error::source(status).and_then(|source| source.downcast_ref::<Status>()).unwrap_or(status).code()
 }
 
+/// Clients take `ResourceExhausted` to mean that nothing was written.
+pub fn no_memory_after_write() -> Status {
+    let error = store::Error::NoMemory;
+    tracing::warn!(%error, "dropping the response to a write");
+    Status::unavailable(format!("etcdserver: the request has taken effect, but there is {error}"))
+}
+
 pub fn stalled_client() -> Status {
     Status::unavailable("etcdserver: the client has stopped reading the response")
 }

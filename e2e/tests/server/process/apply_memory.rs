@@ -159,6 +159,10 @@ async fn check_large_reads(cluster: &Cluster) {
     assert!(refusal.code() == tonic::Code::ResourceExhausted && refusal.message().contains(REFUSAL), "{refusal}");
     assert_eq!(kv.range(range(0)).await.unwrap().into_inner().kvs.len(), 600);
 
+    let nested = TxnOp::txn(Txn::new().and_then([TxnOp::get("data/", Some(GetOptions::new().with_prefix()))]));
+    let refusal = member.client().await.unwrap().txn(Txn::new().and_then([nested])).await.unwrap_err();
+    assert!(refusal.to_string().contains(REFUSAL), "{refusal}");
+
     let as_json = r#"{"key":"YQ==","range_end":"eg==","limit":200}"#.to_owned();
     let response = Gateway::new(&member.endpoint()).send("POST", "/v3/kv/range", as_json).await.unwrap();
     assert_eq!(response.body.matches("mod_revision").count(), 200);

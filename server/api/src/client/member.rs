@@ -237,7 +237,10 @@ impl Member {
         credentials: &'a Credentials,
         request: impl Into<Box<pb::InternalRaftRequest>>,
     ) -> BoxFuture<'a, Result<apply::Response, Status>> {
-        Box::pin(self.propose_with_retries(credentials, request.into()))
+        Box::pin(self.propose_with_retries(credentials, request.into()).map(|result| match result {
+            Ok(apply::Response::NoMemory) => Err(status::no_memory_after_write()),
+            result => result,
+        }))
     }
 
     async fn propose_with_retries(

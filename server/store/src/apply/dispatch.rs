@@ -61,7 +61,8 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
         return kv::delete_range(exec, &request).map(Response::DeleteRange);
     }
     if let Some(request) = range {
-        return if exec.is_awaited { range_response(exec, &request).map(Response::Range) } else { Ok(Response::Empty) };
+        let response = exec.read_for_response(0, |exec| range_response(exec, &request))?;
+        return Ok(response.map_or(Response::Empty, Response::Range));
     }
     if let Some(request) = compaction {
         return compaction::compact(exec, &request).map(Response::Compaction);

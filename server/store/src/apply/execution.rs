@@ -11,10 +11,12 @@ use crate::backend::{Batch, Family};
 use crate::error::Error;
 use crate::integrity::checksums;
 use crate::kv::index::Index;
+use crate::kv::read::{KEYS_PER_LOCK, ReadMemory};
 use crate::kv::revision::Revision;
 use crate::kv::row::{KeyValueRef, RowKey, key_range};
 use crate::kv::{ReadSource, Selection};
 use crate::observer::OpCounts;
+use crate::options::Options;
 use crate::partial;
 use crate::policy::quotas::Exceeded;
 use crate::size::row_bytes;
@@ -30,6 +32,7 @@ pub(super) struct Execution<'a> {
     pub(super) index: u64,
     /// Whether this member needs the response to that entry. It must not affect the rows.
     pub(super) is_awaited: bool,
+    response_memory: ReadMemory,
     pub(super) batch: Batch,
     /// Approximate memory of `batch` and `frames`.
     pub(super) bytes: usize,
@@ -60,20 +63,21 @@ struct Changes {
 }
 
 impl<'a> Execution<'a> {
-    pub(super) fn new(state: &'a mut State, hub: &'a Hub, rules: Rules, revision_buffer_bytes: usize) -> Self {
+    pub(super) fn new(state: &'a mut State, hub: &'a Hub, rules: Rules, options: &Options) -> Self {
         Self {
             first_revision: state.revision + 1,
             state,
             rules,
             index: 0,
             is_awaited: false,
+            response_memory: ReadMemory::new(options.is_memory_free),
             batch: Batch::default(),
             bytes: 0,
             frames: Vec::new(),
             counts: OpCounts::default(),
             checksums: Vec::new(),
             exceeded: Vec::new(),
-            revision_buffer_bytes,
+            revision_buffer_bytes: options.revision_buffer_bytes,
             hub,
             changes: Changes::default(),
         }
@@ -85,9 +89,29 @@ impl<'a> Execution<'a> {
         self.state.revision + i64::from(self.changes.count > 0)
     }
 
+    /// Reads a part of the response, which takes `bytes` besides its ranges. If memory runs out, the entry continues
+    /// as if nobody awaited it.
+    pub(super) fn read_for_response<T>(
+        &mut self,
+        bytes: usize,
+        read: impl FnOnce(&Self) -> Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        if !self.is_awaited {
+            return Ok(None);
+        }
+        match self.response_memory.reserve(bytes).and_then(|()| read(self)) {
+            Err(Error::NoMemory) => {
+                self.is_awaited = false;
+                Ok(None)
+            }
+            part => part.map(Some),
+        }
+    }
+
     /// Finishes the current entry. If it has changed keys, its changes become one revision.
     pub(super) fn finish_entry(&mut self) {
         let Changes { count, checksum, mut events, bytes: _, watched } = mem::take(&mut self.changes);
+        self.response_memory.reset();
         self.checksums.push((self.index, checksum));
         if count == 0 {
             debug_assert!(events.is_empty() && watched.is_none(), "every event has a revision");
@@ -237,7 +261,11 @@ impl ReadSource for Execution<'_> {
         // A read at an explicit revision must not see this transaction's own writes, which are already in the index. So
         // always pass the requested revision to the index, even if it is the store's current revision.
         let at = selection.revision();
-        selection.walk(&self.state.index, at, usize::MAX);
+        let mut counted_bytes = 0;
+        while !selection.walk(&self.state.index, at, KEYS_PER_LOCK) {
+            self.response_memory.reserve(selection.bytes() - mem::replace(&mut counted_bytes, selection.bytes()))?;
+        }
+        self.response_memory.reserve(selection.size().buffered_bytes.saturating_sub(counted_bytes))?;
         Ok(selection.count(&self.state.index, at))
     }
 

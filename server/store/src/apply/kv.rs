@@ -7,7 +7,7 @@ use super::{execution::Execution, header, policy::check_quotas};
 use crate::{
     error::{Error, RequestError},
     kv::row::{KeyValueRef, parse_row},
-    kv::{ReadSource, index::KeyRange, visit_page},
+    kv::{ReadSource, index::KeyRange, read::size::PAIR_OVERHEAD_BYTES, visit_page},
     policy::quotas::Write,
 };
 
@@ -51,7 +51,10 @@ pub(super) fn put_checked(exec: &mut Execution<'_>, request: &pb::PutRequest) ->
     exec.counts.puts += 1;
     exec.counts.put_bytes += (request.key.len() + value.len()) as u64;
     exec.put_key(&request.key, value, lease)?;
-    let prev_kv = if returns_old { old.map(Into::into) } else { None };
+    let prev_kv = match old.filter(|_| returns_old) {
+        Some(old) => exec.read_for_response(old.len(), |_| Ok(old.into()))?,
+        None => None,
+    };
     Ok(pb::PutResponse { header: header(exec.revision()), prev_kv })
 }
 
@@ -68,7 +71,7 @@ pub(super) fn delete_range(
     request: &pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Error> {
     exec.counts.deletes += 1;
-    let (mut deleted, mut prev_revisions) = (0, Vec::new());
+    let (mut deleted, mut prev_revisions, mut prev_bytes) = (0, Vec::new(), 0);
     let mut rest = Some(KeyRange::new(&request.key, &request.range_end));
     while let Some(range) = rest {
         let mut keys = Vec::new();
@@ -76,11 +79,13 @@ pub(super) fn delete_range(
             keys.push(key.to_vec());
             if request.prev_kv && exec.is_awaited {
                 prev_revisions.push(version.modified);
+                prev_bytes += key.len() + version.value_bytes + PAIR_OVERHEAD_BYTES;
             }
         });
         deleted += keys.len() as i64;
         keys.iter().try_for_each(|key| exec.delete_key(key))?;
     }
-    let prev_kvs = exec.rows(&prev_revisions)?.into_iter().map(Into::into).collect();
+    let rows = exec.read_for_response(prev_bytes, |exec| exec.rows(&prev_revisions))?.unwrap_or_default();
+    let prev_kvs = rows.into_iter().map(Into::into).collect();
     Ok(pb::DeleteRangeResponse { header: header(exec.revision()), deleted, prev_kvs })
 }

@@ -81,7 +81,7 @@ fn execute(
         let response = match &op.request {
             Some(Request::RequestRange(range)) => {
                 exec.counts.ranges += 1;
-                match exec.is_awaited.then(|| range_response(exec, range)).transpose() {
+                match exec.read_for_response(0, |exec| range_response(exec, range)) {
                     Err(Error::Rejected(_)) if !exec.rules.checks_txn_ranges() => None,
                     response => response?.map(Response::ResponseRange),
                 }

@@ -78,8 +78,7 @@ impl Writer {
         let mut state = self.shared.write();
         let (compacted_before, revision_before) = (state.compacted, state.revision);
         let mut is_new_term = false;
-        let mut execution =
-            Execution::new(&mut state, &self.hub, *self.shared.rules.lock(), self.shared.options.revision_buffer_bytes);
+        let mut execution = Execution::new(&mut state, &self.hub, *self.shared.rules.lock(), &self.shared.options);
         let mut failed = Vec::new();
         for Entry { position, payload } in entries {
             execution.index = position.index;
@@ -168,9 +167,10 @@ fn execute(
     operation: Operation,
     request: pb::InternalRaftRequest,
 ) -> Result<Outcome, Error> {
-    let operations_before = execution.counts.operations();
+    let (operations_before, was_awaited) = (execution.counts.operations(), execution.is_awaited);
     let outcome = match dispatch(execution, request) {
         Ok(response) if execution.is_awaited => Ok(response),
+        Ok(_) if was_awaited => Ok(Response::NoMemory),
         Ok(_) => Ok(Response::Empty),
         Err(Error::Rejected(refusal)) => Err(refusal),
         Err(failure) => return Err(failure),

@@ -405,9 +405,14 @@ fn only_large_reads_are_refused_without_free_memory() {
     let get = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range("a0", ""))) };
     let mut txn = pb::TxnRequest { success: vec![get; 5], ..Default::default() };
     assert!(matches!(subject.store.read_txn(&txn), Err(Error::NoMemory)));
-    // An entry must have the same outcome on all members.
+    // An entry must have the same effect on all members.
     txn.success.push(put_op("c", ""));
-    assert_eq!(subject.txn(txn).responses.len(), 6);
+    let delete = pb::DeleteRangeRequest { key: bytes("a"), range_end: bytes("b"), prev_kv: true };
+    let txn = pb::InternalRaftRequest { txn: Some(txn), ..Default::default() };
+    for request in [txn, pb::InternalRaftRequest { delete_range: Some(delete), ..Default::default() }] {
+        assert!(subject.apply(request) == Ok(quorate_store::apply::Response::NoMemory));
+    }
+    assert_eq!([keys("a", "b"), keys("c", "")].map(|range| subject.store.range(&range).unwrap().count), [0, 1]);
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl ReadSource for InlineRead<'_> {
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
         let at = selection.revision().filter(|at| *at != self.0.revision);
-        if !selection.walk(&self.0.index, at, MAX_INLINE_KEYS) || selection.totals().bytes > MAX_INLINE_BYTES {
+        if !selection.walk(&self.0.index, at, MAX_INLINE_KEYS) || selection.size().pair_bytes > MAX_INLINE_BYTES {
             return Err(TOO_SLOW.into());
         }
         Ok(selection.count(&self.0.index, at))

@@ -22,6 +22,10 @@ impl ReadMemory {
         Self { is_free, taken_bytes: Cell::new(0) }
     }
 
+    pub(crate) fn reset(&self) {
+        self.taken_bytes.set(0);
+    }
+
     /// Counts `bytes` that the read is about to allocate.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Error> {
         self.take(bytes, bytes)

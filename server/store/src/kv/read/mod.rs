@@ -11,7 +11,8 @@ mod source;
 pub(crate) mod streamed;
 
 pub(crate) use inline::{MAX_INLINE_KEYS, try_range};
-pub(crate) use pinned::range;
+pub(crate) use memory::ReadMemory;
+pub(crate) use pinned::{KEYS_PER_LOCK, range};
 pub(crate) use response::range_response;
 pub(crate) use selection::Selection;
 pub(crate) use source::{ReadSource, check_revision};

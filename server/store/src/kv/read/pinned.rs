@@ -17,7 +17,7 @@ use crate::shared::Shared;
 use crate::state::State;
 
 /// Number of keys that a read visits each time it locks the state. This takes about 0.1 ms.
-pub(super) const KEYS_PER_LOCK: usize = 2048;
+pub(crate) const KEYS_PER_LOCK: usize = 2048;
 /// Maximum number of attempts of a read. A compaction may interrupt an attempt, so the last one locks the state for its
 /// whole duration.
 const MAX_ATTEMPTS: usize = 8;

@@ -7,6 +7,7 @@ use quorate_proto::served::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::served::etcdserverpb::{self as pb};
 
 use super::memory::CHECK_INTERVAL_BYTES;
+use super::size::ReadSize;
 use crate::kv::index::{Index, KeyRange, Order, Version};
 
 /// A version that a request selects.
@@ -93,8 +94,8 @@ impl<'r> Selection<'r> {
             return true;
         }
         let mut left = max_keys;
-        // A search in steps checks its memory between them.
-        let max_key_bytes = if max_keys == usize::MAX { usize::MAX } else { self.key_bytes + CHECK_INTERVAL_BYTES };
+        // The caller checks its memory between the steps.
+        let max_key_bytes = self.key_bytes + CHECK_INTERVAL_BYTES;
         let mut stopped_at = None;
         let remaining =
             self.remaining.take().unwrap_or_else(|| KeyRange::new(&self.request.key, &self.request.range_end));
@@ -174,8 +175,8 @@ impl<'r> Selection<'r> {
         size_of_val(&*self.found) + self.key_bytes
     }
 
-    pub(super) fn totals(&self) -> Totals {
-        self.totals
+    pub(crate) fn size(&self) -> ReadSize {
+        ReadSize::new(self.request, self.totals)
     }
 
     /// Returns the selected versions in the order of the search.

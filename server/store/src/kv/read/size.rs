@@ -9,7 +9,7 @@ use super::selection::{SelectedVersion, Selection, Totals};
 use crate::Store;
 
 /// Memory of a buffered pair besides its key and value: its other fields, its row key and its list entries.
-const PAIR_OVERHEAD_BYTES: usize = 128;
+pub(crate) const PAIR_OVERHEAD_BYTES: usize = 128;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadSize {
@@ -35,14 +35,14 @@ impl Store {
                 return ReadSize::default();
             }
             if selection.walk(&state.index, at, KEYS_PER_LOCK) {
-                return ReadSize::new(request, selection.totals());
+                return selection.size();
             }
         }
     }
 }
 
 impl ReadSize {
-    fn new(request: &pb::RangeRequest, Totals { keys, bytes, max_pair_bytes }: Totals) -> Self {
+    pub(super) fn new(request: &pb::RangeRequest, Totals { keys, bytes, max_pair_bytes }: Totals) -> Self {
         let by_value = request.sort_target() == SortTarget::Value;
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0 && !by_value);
         let pairs = limit.map_or(keys, |limit| keys.min(limit));
