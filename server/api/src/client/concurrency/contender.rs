@@ -141,8 +141,9 @@ async fn run(client: LocalClient, params: Params, cancel: CancellationToken) -> 
     };
     if outcome.is_err() {
         contender.withdraw().await;
-    } else {
-        // The request can still fail, while it waits for the audit log.
+    } else if is_new {
+        // The request can still fail, while it waits for the audit log. If the key is an earlier request's, that one may
+        // have succeeded.
         tokio::spawn(async move {
             if acknowledged.recv().await.is_none() {
                 contender.withdraw().await;
