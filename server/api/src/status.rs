@@ -232,7 +232,7 @@ pub fn original_code(status: &Status) -> Code {
 pub fn no_memory_after_write() -> Status {
     let error = store::Error::NoMemory;
     tracing::warn!(%error, "dropping the response to a write");
-    Status::unavailable(format!("etcdserver: the request has taken effect, but there is {error}"))
+    Status::unavailable(format!("etcdserver: the request was applied, but there is {error}"))
 }
 
 pub fn stalled_client() -> Status {

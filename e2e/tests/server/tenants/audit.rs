@@ -169,7 +169,7 @@ async fn member_refuses_only_writes_while_its_audit_log_fails() {
     std::os::unix::fs::symlink(cluster.dir(), &path).unwrap();
 
     let unrecorded = client.lock("lock", Some(LockOptions::new().with_lease(lease))).await.unwrap_err();
-    assert!(unrecorded.to_string().contains("has taken effect"), "{unrecorded}");
+    assert!(unrecorded.to_string().contains("was applied"), "{unrecorded}");
     let released = async || {
         let holders = client.get("lock", Some(GetOptions::new().with_prefix())).await.unwrap().count();
         Ok(Check::from_result((holders == 0).then_some(()).ok_or("held")))

@@ -36,7 +36,7 @@ use crate::{Call, Kind};
 const OPTIONAL_WAIT: Duration = Duration::from_secs(1);
 const REFUSAL: &str = "etcdserver: this member refuses writes because it cannot write its audit log; check the disk of \
                        --audit-log-path, or use another member";
-const UNRECORDED: &str = "etcdserver: the request has taken effect, but this member cannot write its audit log; check the \
+const UNRECORDED: &str = "etcdserver: the request was applied, but this member cannot write its audit log; check the \
                           disk of --audit-log-path";
 
 /// The [`Call::path`] of a revocation that no client has requested.

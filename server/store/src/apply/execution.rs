@@ -11,7 +11,7 @@ use crate::backend::{Batch, Family};
 use crate::error::Error;
 use crate::integrity::checksums;
 use crate::kv::index::Index;
-use crate::kv::read::{KEYS_PER_LOCK, ReadMemory};
+use crate::kv::read::{KEYS_PER_LOCK, ReadMemory, SelectedVersion, size::PAIR_OVERHEAD_BYTES};
 use crate::kv::revision::Revision;
 use crate::kv::row::{KeyValueRef, RowKey, key_range};
 use crate::kv::{ReadSource, Selection};
@@ -265,8 +265,15 @@ impl ReadSource for Execution<'_> {
         while !selection.walk(&self.state.index, at, KEYS_PER_LOCK) {
             self.response_memory.reserve(selection.bytes() - mem::replace(&mut counted_bytes, selection.bytes()))?;
         }
-        self.response_memory.reserve(selection.size().buffered_bytes.saturating_sub(counted_bytes))?;
         Ok(selection.count(&self.state.index, at))
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<(), Error> {
+        self.response_memory.reserve(bytes)
+    }
+
+    fn announce_pairs(&self, found: &[SelectedVersion]) -> Result<(), Error> {
+        self.reserve(found.iter().map(|found| found.read_bytes + PAIR_OVERHEAD_BYTES).sum())
     }
 
     fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {

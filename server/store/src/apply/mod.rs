@@ -85,7 +85,7 @@ pub type Outcome = Result<Response, RequestError>;
 pub enum Response {
     /// The request has no response, or nobody awaits it.
     Empty,
-    /// The request has taken effect, but its response doesn't fit into this member's memory.
+    /// The request was applied, but its response doesn't fit into this member's memory.
     NoMemory,
     Range(pb::RangeResponse),
     Put(pb::PutResponse),

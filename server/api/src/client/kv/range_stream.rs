@@ -25,9 +25,10 @@ impl large::Read for Chunk {
     type Response = pb::RangeResponse;
 
     fn shrink(&mut self, size: ReadSize, max_bytes: usize) -> bool {
-        let shrinks = size.buffered_bytes > max_bytes && size.pairs > 1;
+        let limit = self.0.limit.min(size.pairs as i64);
+        let shrinks = size.buffered_bytes > max_bytes && limit > 1;
         if shrinks {
-            self.0.limit = (size.pairs * max_bytes / size.buffered_bytes).clamp(1, size.pairs / 2) as i64;
+            self.0.limit = (limit * max_bytes as i64 / size.buffered_bytes as i64).clamp(1, limit / 2);
         }
         shrinks
     }
@@ -125,4 +126,17 @@ fn successor(key: &Bytes) -> Bytes {
     next.extend_from_slice(key);
     next.extend_from_slice(&[0]);
     next.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::large::Read;
+    use super::*;
+
+    #[test]
+    fn chunk_stops_shrinking_at_one_key_even_if_sort_reads_more() {
+        let mut chunk = Chunk(pb::RangeRequest { limit: 10, ..Default::default() });
+        let size = ReadSize { pairs: 2, buffered_bytes: 1000, ..ReadSize::default() };
+        assert_eq!((chunk.shrink(size, 10), chunk.shrink(size, 10), chunk.0.limit), (true, false, 1));
+    }
 }

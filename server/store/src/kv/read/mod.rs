@@ -14,5 +14,5 @@ pub(crate) use inline::{MAX_INLINE_KEYS, try_range};
 pub(crate) use memory::ReadMemory;
 pub(crate) use pinned::{KEYS_PER_LOCK, range};
 pub(crate) use response::range_response;
-pub(crate) use selection::Selection;
+pub(crate) use selection::{SelectedVersion, Selection};
 pub(crate) use source::{ReadSource, check_revision};

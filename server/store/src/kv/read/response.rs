@@ -60,12 +60,11 @@ pub(super) fn range_response_with(
         && found.len() > limit
     {
         found.truncate(limit);
-        rows.truncate(limit);
-        rows.shrink_to_fit();
-        // These rows would keep the buffers that they share with the others.
-        source.reserve(rows.iter().map(Bytes::len).sum())?;
-        rows.iter_mut().for_each(|row| *row = Bytes::copy_from_slice(row));
+        truncate(source, &mut rows, limit)?;
         response.more = true;
+    }
+    if !by_value {
+        source.announce_pairs(&found)?;
     }
     response.kvs = match (request.keys_only, by_value) {
         // As in etcd since release 3.7, this response comes from the index alone. The lease isn't in the index and
@@ -80,6 +79,18 @@ pub(super) fn range_response_with(
 
 pub(super) fn revisions(found: &[SelectedVersion]) -> Vec<Revision> {
     found.iter().map(|found| found.version.modified).collect()
+}
+
+/// Copies the remaining rows if they are few, because they share their buffers with the others.
+fn truncate(source: &impl ReadSource, rows: &mut Vec<Bytes>, limit: usize) -> Result<(), Error> {
+    let bytes = |rows: &[Bytes]| rows.iter().map(Bytes::len).sum::<usize>();
+    let before = bytes(rows);
+    rows.truncate(limit);
+    if bytes(rows) < before / 2 {
+        source.reserve(bytes(rows))?;
+        *rows = rows.iter().map(|row| Bytes::copy_from_slice(row)).collect();
+    }
+    Ok(())
 }
 
 /// Sorts by the requested field. Keys with equal fields stay in key order.
@@ -107,6 +118,7 @@ fn rows_sorted_by_value(
     found: &[SelectedVersion],
     order: SortOrder,
 ) -> Result<Vec<Bytes>, Error> {
+    source.announce_pairs(found)?;
     let unsorted = source.rows(&revisions(found))?;
     // For the list, the sort's buffer, and the pairs of a `keys_only` response.
     source.reserve(found.iter().map(|found| 2 * size_of::<(Bytes, Bytes)>() + found.key.len()).sum())?;

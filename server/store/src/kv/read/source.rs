@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::Selection;
+use super::{SelectedVersion, Selection};
 use crate::error::{Error, RequestError};
 use crate::kv::{index::Index, revision::Revision};
 
@@ -23,7 +23,12 @@ pub(crate) trait ReadSource {
     /// Returns the rows that were written at `revisions`. These must come from the index, so that the rows exist.
     fn rows(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error>;
 
-    /// Announces an allocation. Only a read that may be refused can fail.
+    /// Announces the pairs of a response, for a source whose [`Self::rows`] checks no memory.
+    fn announce_pairs(&self, _found: &[SelectedVersion]) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Announces another allocation for a response. Compares must not call this, because their result affects rows.
     fn reserve(&self, _bytes: usize) -> Result<(), Error> {
         Ok(())
     }
