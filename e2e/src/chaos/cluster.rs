@@ -212,7 +212,7 @@ impl Cluster {
                 match member.joined {
                     None if is_import_refused && self.trial.has(Condition::NearlyFullDisks) => {}
                     // It can't be replaced automatically. etcd exits too, once it reaches the leader.
-                    None if self.trial.is_mixed() && !member.wal_dir().exists() => {}
+                    None if (self.trial.is_mixed() || self.trial.has(WalVolume)) && !member.wal_dir().exists() => {}
                     None => member.exits += 1,
                     Some(_) => member.joiner_exits += 1,
                 }

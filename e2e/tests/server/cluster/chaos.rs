@@ -59,6 +59,14 @@ async fn leader_with_hung_wal_is_replaced_once_commits_need_it() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn exits_without_wal_volume_are_expected() {
+    let report = checked("wal-volume lose-wal").await;
+    assert!(report.logs.values().any(|log| log.contains("Mount its volume")));
+    assert!(report.to_string().contains("\n0 exits,"), "{report}");
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn replacement_is_reported_only_once_it_is_committed() {
     let mut cluster = deploy("lose-wal").await;
     let mut client = etcd_client::Client::connect([cluster.client_url(1)], None).await.unwrap();
