@@ -127,6 +127,11 @@ pub trait View: Send + Sync {
         Ok(rows)
     }
 
+    /// Like [`View::rows`], for one page of a read that is too large to be cached.
+    fn streamed_rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
+        self.rows(keys)
+    }
+
     /// Calls `each` for the rows with `from <= key` and, if `to` is given, `key < to`, in key order. Stops when `each`
     /// returns `Break`.
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error>;

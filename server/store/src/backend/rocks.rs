@@ -460,6 +460,22 @@ impl View for Snapshot<'_> {
         Ok(vec![row])
     }
 
+    fn streamed_rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
+        // The first row caches its file's index block, which each uncached read would otherwise load again.
+        let mut rows = self.rows(&keys[..keys.len().min(1)])?;
+        rows.resize(keys.len(), None);
+        let mut wanted: Vec<_> = keys.iter().map(RowKey::as_bytes).enumerate().skip(1).collect();
+        wanted.sort_unstable_by_key(|(_, key)| *key);
+        let (mut options, mut arena) = (self.options(), RowArena::for_rows(keys.len()));
+        options.fill_cache(false);
+        // An iterator would also read the blocks between the rows.
+        self.rocks.multi_get(self.rocks.family(Family::Key)?, wanted, &options, |at, row| {
+            rows[at] = Some(arena.copy(row));
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
         self.rocks.scan_with(family, from, to, each, self.options())
     }

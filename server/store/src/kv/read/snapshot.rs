@@ -35,8 +35,20 @@ impl Snapshot {
     }
 
     pub fn rows(&self, revisions: &[Revision], check: &SizeCheck<'_>) -> Result<Vec<Bytes>, Error> {
+        self.read(revisions, |view, keys| view.checked_rows(keys, check))
+    }
+
+    pub fn page(&self, revisions: &[Revision]) -> Result<Vec<Bytes>, Error> {
+        self.read(revisions, |view, keys| view.streamed_rows(keys))
+    }
+
+    fn read(
+        &self,
+        revisions: &[Revision],
+        read: impl FnOnce(&dyn View, &[RowKey]) -> Result<Vec<Option<Bytes>>, Error>,
+    ) -> Result<Vec<Bytes>, Error> {
         let keys: Vec<RowKey> = revisions.iter().map(|revision| RowKey::put(*revision)).collect();
-        let rows = self.view.borrow_dependent().checked_rows(&keys, check)?;
+        let rows = read(&**self.view.borrow_dependent(), &keys)?;
         let missing = |key| Error::Corrupt(format!("row {key:?} is in the index but not stored"));
         rows.into_iter().zip(&keys).map(|(row, key)| row.ok_or_else(|| missing(key))).collect()
     }

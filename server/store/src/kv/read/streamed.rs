@@ -76,7 +76,7 @@ impl StoredPairs {
         found.sort_unstable_by_key(|found| found.version.modified);
         let mut encoded_bytes = 0;
         for page in pages(&found) {
-            for row in snapshot.rows(&revisions(page), &|_| Ok(()))? {
+            for row in snapshot.page(&revisions(page))? {
                 encoded_bytes += key_len(KVS_TAG) + encoded_len_varint(row.len() as u64) + row.len();
             }
         }
@@ -100,7 +100,7 @@ impl StoredPairs {
     /// Reads the next pairs from disk. Returns none at the end.
     pub fn next_page(&mut self) -> Result<Vec<EncodedKeyValue>, Error> {
         let (Some(snapshot), Some(page)) = (&self.snapshot, self.pages.pop_front()) else { return Ok(Vec::new()) };
-        Ok(snapshot.rows(&unpack(&page), &|_| Ok(()))?.into_iter().map(EncodedKeyValue::from).collect())
+        Ok(snapshot.page(&unpack(&page))?.into_iter().map(EncodedKeyValue::from).collect())
     }
 }
 
