@@ -13,8 +13,6 @@ use crate::client::Member;
 use crate::client::kv::ranges;
 use crate::status;
 
-/// While a page is sent, it is in memory as rows, and as JSON of up to twice their size.
-const PAGE_COPIES: usize = 3;
 /// Matters if the values of a `RangeStream` grow from one chunk to the next.
 const MAX_CHUNK_BYTES: usize = 16 << 20;
 
@@ -67,7 +65,7 @@ impl Read for pb::TxnRequest {
 pub fn try_range(member: &Member, request: &pb::RangeRequest) -> Option<Reply<pb::RangeResponse>> {
     let mut reply = Reply::from(member.store().try_range(request)?);
     if reply.is_large() {
-        reply.reservation = Some(member.response_memory().try_reserve(PAGE_COPIES * reply.memory_bytes())?);
+        reply.reservation = Some(member.response_memory().try_reserve(with_json(reply.memory_bytes()))?);
     }
     Some(reply)
 }
@@ -117,5 +115,10 @@ fn reserved<R: KvResponse>((message, stored): Streamed<R>, mut reservation: Rese
 }
 
 fn page_bytes(size: ReadSize) -> usize {
-    PAGE_COPIES * size.pair_bytes.min(PAGE_BYTES + size.max_pair_bytes)
+    with_json(size.pair_bytes.min(PAGE_BYTES + size.max_pair_bytes))
+}
+
+/// While pairs are sent, their JSON may be in memory too. Base64 and the field names add about half.
+fn with_json(bytes: usize) -> usize {
+    bytes + bytes * 3 / 2
 }
