@@ -161,7 +161,8 @@ async fn member_refuses_only_writes_while_its_audit_log_fails() {
     let path = cluster.dir().join("audit.log");
     cluster.member(0).flag(format!("--audit-log-path={}", path.display()));
     cluster.launch_all().await.unwrap();
-    let mut client = cluster.client().await.unwrap();
+    // The usual client would time out before the member does.
+    let mut client = Client::connect([cluster.member(0).client_url()], None).await.unwrap();
     let lease = client.lease_grant(600, None).await.unwrap().id();
     // The writer is idle after an acknowledged write.
     let saved = cluster.dir().join("saved");
