@@ -30,7 +30,11 @@ macro_rules! unary {
         call.observe_reply(&result);
         call.finish().await?;
         let reply = result?;
-        if reply.is_large() { Box::pin(large::respond(reply, call.recipient())).await } else { Ok(Response::new(reply.message)) }
+        if reply.is_large() {
+            Box::pin(large::respond(reply, call.recipient())).await
+        } else {
+            Ok(Response::new(reply.message))
+        }
     }};
 }
 

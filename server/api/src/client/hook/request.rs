@@ -222,7 +222,8 @@ describe! { |request, to|
         to.subject(Kind::Admin, role_range(&request.role, &request.key, &request.range_end)),
 
     pb::MemberAddRequest => to.subject(Kind::Admin, secret::address(&request.peer_ur_ls.join(","))),
-    pb::MemberUpdateRequest => to.subject(Kind::Admin, format!("{:x} {}", request.id, secret::address(&request.peer_ur_ls.join(",")))),
+    pb::MemberUpdateRequest =>
+        to.subject(Kind::Admin, format!("{:x} {}", request.id, secret::address(&request.peer_ur_ls.join(",")))),
     pb::MemberRemoveRequest => to.subject(Kind::Admin, format!("{:x}", request.id)),
     pb::MemberPromoteRequest => to.subject(Kind::Admin, format!("{:x}", request.id)),
     pb::DowngradeRequest => to.subject(Kind::Admin, format!("{} {}", request.action().as_str_name(), request.version)),
