@@ -30,7 +30,8 @@ async fn restarted_member_serves_while_dns_is_slow() {
 #[tokio::test]
 #[ignore = "needs root, tools"]
 async fn member_joins_while_dns_is_slow() {
-    assert_served("tls short-timeouts dns-slow replace-leader").await;
+    let report = checked("tls short-timeouts dns-slow replace-leader").await;
+    assert!(report.to_string().contains(" 0 exits after `member add`"), "{report}");
 }
 
 #[tokio::test]

@@ -82,7 +82,8 @@ async fn restarting_member_looks_up_peers_together_with_own_name() {
 #[tokio::test]
 #[ignore = "needs root, tools"]
 async fn member_is_swapped_while_etcd_looks_up_its_sans_one_at_a_time() {
-    let mut cluster = Cluster::prepare(&"tls".parse().unwrap(), &Flavour::Upstream.etcd().unwrap()).await.unwrap();
+    let mut cluster =
+        Cluster::prepare(&"tls host-names".parse().unwrap(), &Flavour::Upstream.etcd().unwrap()).await.unwrap();
     cluster.bootstrap().await.unwrap();
     cluster.server = Flavour::under_test().etcd().unwrap();
     let names =
