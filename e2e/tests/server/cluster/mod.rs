@@ -5,6 +5,7 @@ pub(crate) mod crashes;
 mod dns;
 pub(crate) mod faults;
 pub(crate) mod framed;
+mod join;
 pub(crate) mod late_delivery;
 pub(crate) mod latency;
 pub(crate) mod members;
