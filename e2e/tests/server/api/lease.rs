@@ -7,6 +7,8 @@ use etcd_client::{Client, ConnectOptions, LeaseKeepAliveStream, LeaseKeeper, Per
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::wait::{self, Check};
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum TTL that the server grants.
@@ -172,4 +174,27 @@ async fn lease_expires_despite_restarts_more_frequent_than_ttl() {
     }
     assert_eq!(leased.remaining().await, -1);
     assert!(leased.client.get("lock", None).await.unwrap().kvs().is_empty());
+}
+
+/// One at a time, these renewals would take twice their TTL.
+#[tokio::test]
+async fn one_stream_renews_many_leases_over_slow_links() {
+    const LEASES: i64 = 600;
+    const LONG_TTL_S: i64 = 30;
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
+    let links = cluster.link_all().await.unwrap();
+    cluster.launch_all().await.unwrap();
+    links.iter().for_each(|link| link.delay(Duration::from_millis(50)));
+    for member in cluster.members() {
+        let mut client = LeaseClient::connect(member.client_url()).await.unwrap();
+        let grant = async |_| client.clone().lease_grant(LeaseGrantRequest { id: 0, ttl: LONG_TTL_S }).await.unwrap();
+        let granted = futures::future::join_all((0..LEASES).map(grant)).await;
+        let requests: Vec<_> = granted.iter().map(|lease| LeaseKeepAliveRequest { id: lease.get_ref().id }).collect();
+        let mut responses =
+            client.lease_keep_alive(futures::stream::iter(requests.clone())).await.unwrap().into_inner();
+        for request in requests {
+            let response = responses.message().await.unwrap().unwrap();
+            assert_eq!((response.id, response.ttl), (request.id, LONG_TTL_S));
+        }
+    }
 }

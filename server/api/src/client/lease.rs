@@ -1,6 +1,7 @@
 //! The Lease service. Only the leader tracks lease expiry, so keepalive and TTL requests are forwarded to it.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -11,6 +12,8 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
 use quorate_store::auth::{AuthStore, Caller};
 use quorate_store::{RequestError, Store, apply};
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::auth::Credentials;
@@ -22,15 +25,55 @@ use crate::status;
 
 /// Backoff between attempts while the leader is unknown or unreachable.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
+/// Maximum number of one stream's renewals that run concurrently.
+const MAX_BATCH: usize = 256;
+/// Maximum number of renewals in the running batches of all streams.
+const MAX_BATCHED: usize = 1024;
 
+type Renewed = Result<pb::LeaseKeepAliveResponse, Status>;
+
+#[derive(Clone)]
 pub struct Service {
     member: Member,
     lessor: Lessor,
+    batched: Arc<Semaphore>,
 }
 
 impl Service {
     pub fn new(member: Member, lessor: Lessor) -> Self {
-        Self { member, lessor }
+        Self { member, lessor, batched: Arc::new(Semaphore::new(MAX_BATCHED)) }
+    }
+}
+
+/// The state of one keepalive stream.
+struct KeepAlive {
+    service: Service,
+    credentials: Credentials,
+}
+
+impl KeepAlive {
+    /// Serves the requests that have queued up. A client renews all its leases on one stream, so they could expire if
+    /// each renewal waited for its own confirmation by a quorum.
+    async fn serve_batch(self: Arc<Self>, mut batch: Vec<Result<pb::LeaseKeepAliveRequest, Status>>) -> Vec<Renewed> {
+        if batch.len() == 1 {
+            return vec![self.serve(batch.remove(0)).await];
+        }
+        // A task returns its permits even if the client stops reading.
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _permits = self.service.batched.acquire_many(batch.len() as u32).await;
+            futures::future::join_all(batch.into_iter().map(|request| self.serve(request))).await
+        }));
+        task.await.unwrap_or_else(|_| vec![Err(status::raft(consensus::Error::Stopped))])
+    }
+
+    async fn serve(&self, request: Result<pb::LeaseKeepAliveRequest, Status>) -> Renewed {
+        let Service { member, lessor, .. } = &self.service;
+        let request = request.map_err(decode_error::map_status)?;
+        let description = Description::new("/etcdserverpb.Lease/LeaseKeepAlive", &request);
+        let mut call = PendingCall::start(member, self.credentials.clone(), description);
+        let result = renew(member, lessor, &self.credentials, request.id).await;
+        call.observe(result.as_ref());
+        result
     }
 }
 
@@ -74,12 +117,7 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
     result.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
 }
 
-async fn renew(
-    member: &Member,
-    lessor: &Lessor,
-    credentials: &Credentials,
-    id: i64,
-) -> Result<pb::LeaseKeepAliveResponse, Status> {
+async fn renew(member: &Member, lessor: &Lessor, credentials: &Credentials, id: i64) -> Renewed {
     let caller = member.identify(credentials).await?;
     let registry = member.store().auth();
     // Any user or role may have changed since `identify`. An error would end the stream, with all its leases.
@@ -97,7 +135,7 @@ async fn renew(
 
 #[tonic::async_trait]
 impl Lease for Service {
-    type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
+    type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Renewed> + Send>>;
 
     async fn lease_grant(
         &self,
@@ -140,19 +178,10 @@ impl Lease for Service {
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let (member, lessor) = (self.member.clone(), self.lessor.clone());
         let (credentials, requests) = Credentials::split(request);
-        let responses = requests.then(move |request| {
-            let (member, lessor, credentials) = (member.clone(), lessor.clone(), credentials.clone());
-            async move {
-                let request = request.map_err(decode_error::map_status)?;
-                let description = Description::new("/etcdserverpb.Lease/LeaseKeepAlive", &request);
-                let mut call = PendingCall::start(&member, credentials.clone(), description);
-                let result = renew(&member, &lessor, &credentials, request.id).await;
-                call.observe(result.as_ref());
-                result
-            }
-        });
+        let stream = Arc::new(KeepAlive { service: self.clone(), credentials });
+        let batches = requests.ready_chunks(MAX_BATCH).then(move |batch| stream.clone().serve_batch(batch));
+        let responses = batches.flat_map(futures::stream::iter);
         // A stream that opens while the member diverts stays, because its client may have no other endpoint.
         let state = (Box::pin(responses), self.member.diverts().subscribe());
         let responses = futures::stream::unfold(state, |(mut responses, mut diverts)| async move {
