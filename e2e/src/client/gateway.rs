@@ -12,6 +12,7 @@ use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use crate::Error;
 use crate::binaries::Flavour;
@@ -184,16 +185,17 @@ impl Gateway {
     ) -> Result<HttpResponse, Error> {
         let what = format!("{method} {path}");
         let body = Body::new(Full::new(Bytes::from(body)));
-        let exchange = async {
-            let response = self.request(method, path, headers, body).await?;
-            let code = response.status().as_u16();
-            let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-            let headers = response.headers().iter();
-            let headers = headers.map(|(name, value)| (name.to_string(), text(value.as_bytes()))).collect();
-            let body = response.into_body().collect().await.map_err(|error| request_error(&what, &error))?;
-            Ok(HttpResponse { code, headers, body: text(&body.to_bytes()) })
-        };
-        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| timeout_error(&what))?
+        let response = timeout(RESPONSE_TIMEOUT, self.request(method, path, headers, body)).await;
+        let (head, mut frames) = response.map_err(|_| timeout_error(&what))??.into_parts();
+        let mut body = Vec::new();
+        // The time for a whole body depends on its size, so only a stall is an error.
+        while let Some(frame) = timeout(RESPONSE_TIMEOUT, frames.frame()).await.map_err(|_| timeout_error(&what))? {
+            let frame = frame.map_err(|error| request_error(&what, &error))?;
+            body.extend_from_slice(&frame.into_data().unwrap_or_default());
+        }
+        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+        let headers = head.headers.iter().map(|(name, value)| (name.to_string(), text(value.as_bytes()))).collect();
+        Ok(HttpResponse { code: head.status.as_u16(), headers, body: text(&body) })
     }
 
     /// Sends the steps in order, and returns each request with its normalised response.
@@ -317,7 +319,7 @@ impl Stream {
     /// Returns the next reply, normalised, or `None` at the end.
     pub async fn line(&mut self) -> Result<Option<Value>, Error> {
         let what = self.path.clone();
-        tokio::time::timeout(RESPONSE_TIMEOUT, self.next_line()).await.map_err(|_| timeout_error(&what))?
+        timeout(RESPONSE_TIMEOUT, self.next_line()).await.map_err(|_| timeout_error(&what))?
     }
 
     async fn next_line(&mut self) -> Result<Option<Value>, Error> {

@@ -163,10 +163,9 @@ async fn check_large_reads(cluster: &Cluster) {
     let refusal = member.client().await.unwrap().txn(Txn::new().and_then([nested])).await.unwrap_err();
     assert!(refusal.to_string().contains(REFUSAL), "{refusal}");
 
-    // Just too large to be buffered.
-    let as_json = r#"{"key":"YQ==","range_end":"eg==","limit":33}"#.to_owned();
+    let as_json = r#"{"key":"YQ==","range_end":"eg==","limit":200}"#.to_owned();
     let response = Gateway::new(&member.endpoint()).send("POST", "/v3/kv/range", as_json).await.unwrap();
-    assert_eq!(response.body.matches("mod_revision").count(), 33);
+    assert_eq!(response.body.matches("mod_revision").count(), 200);
 
     // After a chunk of small keys, the stream asks for all others at once.
     for key in 0..10 {

@@ -1,6 +1,6 @@
 //! Serializes responses to JSON. The pairs of a large response are serialized page by page, as the client reads them.
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use prost_reflect::MessageDescriptor;
 use quorate_machine::background::{self, YieldTimer};
 use quorate_proto::EncodedKeyValue;
@@ -82,7 +82,9 @@ fn serialize_pairs(pair_type: &MessageDescriptor, pairs: Vec<EncodedKeyValue>) -
             json.push(b',');
         }
         let pair = Encoded::new(pair_type.clone(), pair.into_bytes()).decode()?;
-        serde_json::to_writer(&mut json, &AsJson(&pair)).map_err(|error| responses::serialize_error(&error))?;
+        // For a plain `Vec`, development builds reuse unoptimised code from another crate.
+        serde_json::to_writer((&mut json).writer(), &AsJson(&pair))
+            .map_err(|error| responses::serialize_error(&error))?;
         timer.maybe_yield();
     }
     Ok(json)
