@@ -12,7 +12,7 @@ use quorate_tls::net::dial::{Dialer, Stream};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// etcd's timeout for fetching the member list.
-const TLS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends `GET path` to a peer URL, over TCP or a Unix socket. Returns `None` on an error.
 ///
@@ -22,7 +22,7 @@ pub async fn get(dial: &Dialer, url: &str, path: &'static str, timeout: Duration
     let address = Address::parse(url, false).ok()?;
     // etcd's peer port negotiates HTTP/2, but doesn't speak it.
     let stream = dial.clone().with_http1().connect_within(&address, timeout).await.ok()?;
-    let timeout = if address.is_tls() { timeout.max(TLS_RESPONSE_TIMEOUT) } else { timeout };
+    let timeout = if address.is_tls() { timeout.max(SLOW_PEER_TIMEOUT) } else { timeout };
     let request = Request::get(path).header(header::HOST, address.uri().authority()?.as_str());
     tokio::time::timeout(timeout, exchange(stream, request.body(Empty::new()).ok()?)).await.ok()?
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::url::to_strings;
 use quorate_config::{Config, Url};
+use quorate_member::fetch::SLOW_PEER_TIMEOUT;
 use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
 
@@ -16,8 +17,6 @@ use super::{BootstrapInfo, Error, Obstacle, PeerProtocols};
 /// How long to retry. Peers may be electing a leader, restarting, lagging or finalizing a takeover, but a wrong
 /// `--initial-cluster` should fail soon.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// etcd's timeout for fetching the member list. Only the last attempt has it, because an attempt waits for all peers.
-const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
 /// Fetches this member's ID from the running cluster. `list` (`--initial-cluster`) must have the same peer URLs as the
@@ -31,24 +30,19 @@ pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Bootstra
         named.iter().filter(|(name, _)| **name != config.name).flat_map(|(_, urls)| urls.clone()).collect();
     let deadline = Instant::now() + JOIN_TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
-    loop {
-        let pause = backoff.next_delay();
+    while Instant::now() < deadline {
         match try_join(list, PeerHttpClient::new(config, dial), &named, &own_urls, &others).await {
             Err(
                 error @ (Error::NoPeerResponds(_)
                 | Error::ListDiffers { .. }
                 | Error::PeersRunEtcd { obstacle: Obstacle::NativePeer(_), .. }),
-            ) if Instant::now() + pause < deadline => {
-                tracing::warn!(%error, "cannot join yet; retrying");
-                tokio::time::sleep(pause).await;
-            }
-            Err(Error::NoPeerResponds(_)) => {
-                let peers = PeerHttpClient { dial, timeout: SLOW_PEER_TIMEOUT };
-                return try_join(list, peers, &named, &own_urls, &others).await;
-            }
+            ) => tracing::warn!(%error, "cannot join yet; retrying"),
             decided => return decided,
         }
+        backoff.wait().await;
     }
+    // An attempt waits for all peers. So only the last has the long timeout, and it starts after the deadline.
+    try_join(list, PeerHttpClient { dial, timeout: SLOW_PEER_TIMEOUT }, &named, &own_urls, &others).await
 }
 
 async fn try_join(

@@ -5,6 +5,8 @@
 //!
 //! In a mixed cluster, that entry is also the finalize entry.
 
+use std::time::Duration;
+
 use quorate_config::Url;
 use quorate_config::url::to_strings;
 use quorate_consensus as consensus;
@@ -12,6 +14,7 @@ use quorate_format::position::Position;
 use quorate_machine::mark;
 use quorate_member::identity::Identity;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
+use tokio::time::Instant;
 
 use super::decision::ForceNewCluster;
 use super::{Error, Host, Recovery};
@@ -23,6 +26,8 @@ struct RunningPeer {
     urls: Vec<Url>,
     /// The peer's member list.
     members: Vec<ListedMember>,
+    /// The time until that list arrived, including the DNS lookups of both sides.
+    latency: Duration,
 }
 
 impl<H: Host> Recovery<'_, H> {
@@ -75,20 +80,22 @@ impl<H: Host> Recovery<'_, H> {
         if !self.serves_peer_urls(own.map_or(&[], |own| &own.peer_urls)).await {
             return Ok(());
         }
-        let peers = PeerHttpClient::new(self.config, self.dial);
+        let (peers, started) = (PeerHttpClient::new(self.config, self.dial), Instant::now());
         let probe = async |other: &consensus::Member| {
             let urls = parse_urls(&other.peer_urls);
             let responses = peers.member_lists_in(identity.cluster_id, &urls).await;
             let mut lists = responses.into_iter().map(|response| response.members);
             let members = lists.find(|members| members.iter().any(|member| member.id == identity.member_id))?;
-            Some(RunningPeer { id: other.id, urls, members })
+            Some(RunningPeer { id: other.id, urls, members, latency: started.elapsed() })
         };
         let probes = members.iter().filter(|member| member.id != identity.member_id).map(probe);
         let running: Vec<RunningPeer> = futures::future::join_all(probes).await.into_iter().flatten().collect();
         let ids: Vec<u64> = running.iter().map(|other| other.id).collect();
         let urls: Vec<Url> = running.iter().flat_map(|other| other.urls.clone()).collect();
         // Also try a linearizable read: the quorum may include members whose URLs this one doesn't know.
-        if !running.iter().any(|other| ListedMember::are_quorum(&other.members, &ids)) && !peers.has_quorum(&urls).await
+        let timeout = peers.timeout + running.iter().map(|other| other.latency).max().unwrap_or_default();
+        if !running.iter().any(|other| ListedMember::are_quorum(&other.members, &ids))
+            && tokio::time::timeout(timeout, peers.has_quorum(&urls)).await != Ok(true)
         {
             return Ok(());
         }

@@ -14,7 +14,7 @@ use quorate_machine::disk::RealDisk;
 use quorate_member::data_dir::{self, DataDir, FORMER_PREFIX};
 use quorate_member::identity::{Identity, member_id};
 use quorate_member::process_id::ProcessId;
-use quorate_tls::net::dial::Dialer;
+use quorate_tls::net::dial::{Dialer, Resolution};
 use quorate_wal::{self as wal, Wal};
 
 use super::plan::{self, PodState};
@@ -52,6 +52,7 @@ impl Pod {
     async fn try_identify(&self, config: &Config, dial: &Dialer, member_id: u64) -> Result<BootstrapInfo, String> {
         let count = self.scale.get().await.map_err(|error| error_chain(&error))?.pods();
         let others: Vec<_> = (0..count).filter(|at| *at != self.ordinal).map(|at| self.urls.url(at)).collect();
+        let dial = &pod_dialer(dial);
         let peers = PeerHttpClient::new(config, dial);
         let lists = peers.member_lists(&parse_urls(&others)).await;
         if let Some(list) = lists.iter().find(|list| list.members.iter().any(|member| member.id == member_id)) {
@@ -87,7 +88,7 @@ impl Pod {
     }
 
     pub(super) async fn probe_one(&self, ordinal: usize, dial: &Dialer, timeout: Duration) -> PodState {
-        let found = ProcessId::fetch_all(dial, &[self.urls.url(ordinal)], timeout).await;
+        let found = ProcessId::fetch_all(&pod_dialer(dial), &[self.urls.url(ordinal)], timeout).await;
         let [ProcessId { cluster_id, member_id, nonce }] = found[..] else { return PodState::Unreachable };
         match (Identity { cluster_id, member_id }) {
             identity if identity == self.empty_identity(ordinal) => PodState::Empty { id: nonce },
@@ -102,6 +103,11 @@ impl Pod {
     fn empty_identity(&self, ordinal: usize) -> Identity {
         Identity { cluster_id: 0, member_id: member_id(&parse_urls([&self.urls.url(ordinal)]), "", None) }
     }
+}
+
+/// Returns a dialer for requests that must tolerate a stale DNS record anyway. They then also work while DNS is slow.
+pub(super) fn pod_dialer(dial: &Dialer) -> Dialer {
+    dial.clone().with_resolution(Resolution::LastKnown)
 }
 
 /// Moves a removed member's data aside, so that the pod starts empty. PVCs outlive a scale-down, and the next scale-up

@@ -17,6 +17,7 @@ use quorate_telemetry::metrics::Metrics;
 use quorate_tls::net::dial::Dialer;
 use serde::{Deserialize, Serialize};
 
+use super::join::pod_dialer;
 use super::plan::PodState;
 use super::{POLL_INTERVAL, Pod};
 use crate::node::Error;
@@ -108,7 +109,7 @@ impl Pod {
             match retry_until(deadline, probe).await {
                 Some(PodState::Empty { .. }) => None,
                 Some(_) => {
-                    let response = fetch::get(dial, &self.urls.url(ordinal), PATH, timeout).await;
+                    let response = fetch::get(&pod_dialer(dial), &self.urls.url(ordinal), PATH, timeout).await;
                     Some((ordinal, response.and_then(|response| serde_json::from_slice(response.body()).ok())))
                 }
                 None => {

@@ -23,6 +23,7 @@ use quorate_tls::net::dial::Dialer;
 use sha2::{Digest, Sha256};
 use tonic::{Request, Status};
 
+use super::join::pod_dialer;
 use super::reconcile::Warnings;
 use crate::node::root_password::{self, Error, RETRY_BACKOFF};
 
@@ -235,7 +236,8 @@ impl<'a> PasswordSync<'a> {
     async fn ask_peers(&self, path: &'static str) -> Vec<Bytes> {
         let (members, timeout) = (self.member.raft().status().members, self.member.raft().timing().fetch);
         let urls = members.iter().flat_map(|member| &member.peer_urls);
-        let requests = urls.map(|url| fetch::get(self.dial, url, path, timeout));
+        let dial = pod_dialer(self.dial);
+        let requests = urls.map(|url| fetch::get(&dial, url, path, timeout));
         let responses = futures::future::join_all(requests).await.into_iter().flatten();
         responses.filter(|response| response.status().is_success()).map(http::Response::into_body).collect()
     }
