@@ -230,6 +230,17 @@ impl RocksBackend {
         mut options: ReadOptions,
         check: &SizeCheck<'_>,
     ) -> Result<Vec<Option<Bytes>>, Error> {
+        options.fill_cache(keys.len() <= MAX_CACHED_READ_ROWS);
+        self.read_rows(keys, options, is_scattered(keys), check)
+    }
+
+    fn read_rows(
+        &self,
+        keys: &[RowKey],
+        options: ReadOptions,
+        by_multi_get: bool,
+        check: &SizeCheck<'_>,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
         let family = self.family(Family::Key)?;
         // Read in storage order, regardless of the order of `keys`. Neighbouring rows share blocks, and the next wanted
         // row is often one iterator step away.
@@ -237,7 +248,6 @@ impl RocksBackend {
         if !keys.is_sorted() {
             order.sort_unstable_by_key(|&at| &keys[at as usize]);
         }
-        options.fill_cache(keys.len() <= MAX_CACHED_READ_ROWS);
         let mut rows = vec![None; keys.len()];
         let wanted = order.into_iter().map(|at| (at as usize, keys[at as usize].as_bytes()));
         let (mut arena, mut yield_timer) = (RowArena::for_rows(keys.len()), YieldTimer::start());
@@ -249,7 +259,7 @@ impl RocksBackend {
             }
             Ok(())
         };
-        if is_scattered(keys) {
+        if by_multi_get {
             self.multi_get(family, wanted.collect(), &options, each)?;
         } else {
             self.get_by_iterator(family, wanted, options, each)?;
@@ -462,17 +472,11 @@ impl View for Snapshot<'_> {
 
     fn streamed_rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
         // The first row caches its file's index block, which each uncached read would otherwise load again.
-        let mut rows = self.rows(&keys[..keys.len().min(1)])?;
-        rows.resize(keys.len(), None);
-        let mut wanted: Vec<_> = keys.iter().map(RowKey::as_bytes).enumerate().skip(1).collect();
-        wanted.sort_unstable_by_key(|(_, key)| *key);
-        let (mut options, mut arena) = (self.options(), RowArena::for_rows(keys.len()));
+        let (first, rest) = keys.split_at(keys.len().min(1));
+        let (mut rows, mut options) = (self.rows(first)?, self.options());
         options.fill_cache(false);
         // An iterator would also read the blocks between the rows.
-        self.rocks.multi_get(self.rocks.family(Family::Key)?, wanted, &options, |at, row| {
-            rows[at] = Some(arena.copy(row));
-            Ok(())
-        })?;
+        rows.extend(self.rocks.read_rows(rest, options, true, &|_| Ok(()))?);
         Ok(rows)
     }
 
