@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +16,9 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::certs::TestCa;
+use quorate_e2e::chaos;
 use quorate_e2e::client::health;
+use quorate_e2e::environment::machines::NAME_SERVER;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
@@ -60,6 +63,35 @@ async fn pods_keep_one_cluster_through_volume_loss_and_scaling() {
     set.wait_until_ready().await;
     let found = set.as_root(1, async |client| client.get("key", None).await).await;
     assert_eq!(found.kvs()[0].value(), b"value");
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn pods_join_and_replace_lost_volume_while_dns_is_slow() {
+    let dir = tempfile::tempdir().unwrap();
+    let entrypoint = dir.path().join("entrypoint");
+    let mut cluster = chaos::Cluster::prepare(&"host-names".parse().unwrap(), &entrypoint).await.unwrap();
+    // The test's own address is the name server's.
+    let listener = TcpListener::bind((NAME_SERVER, 0)).await.unwrap();
+    let script = format!(
+        "#!/bin/sh\nexec {:?} statefulset etcd --namespace=here --credentials-dir={:?} --api-server=http://{} \
+         '--peer-url-pattern={}' -- \"$@\"",
+        Flavour::Quorate.etcd().unwrap(),
+        cluster.machines.dir(),
+        listener.local_addr().unwrap(),
+        cluster.peer_url(0).replace("m0", "m{ordinal}"),
+    );
+    std::fs::write(&entrypoint, script).unwrap();
+    std::fs::set_permissions(&entrypoint, PermissionsExt::from_mode(0o755)).unwrap();
+    std::fs::write(cluster.machines.dir().join("token"), "token").unwrap();
+    tokio::spawn(serve_scale(listener, Arc::new(3.into()), Arc::default()));
+    cluster.name_server.set_latency(Some(Duration::from_secs(3)));
+    cluster.bootstrap().await.unwrap();
+
+    cluster.stop(2).await.unwrap();
+    cluster.delete(2, cluster.members[2].data_dir()).await.unwrap();
+    cluster.start(2).unwrap();
+    cluster.wait_until_healthy(2).await.unwrap();
 }
 
 #[tokio::test]

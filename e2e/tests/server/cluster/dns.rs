@@ -94,6 +94,17 @@ async fn member_is_swapped_while_etcd_looks_up_its_sans_one_at_a_time() {
     cluster.wait_until_healthy(2).await.unwrap();
 }
 
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn member_without_wal_is_replaced_while_dns_is_slow() {
+    let mut cluster = deploy("host-names").await;
+    cluster.stop(2).await.unwrap();
+    cluster.delete(2, cluster.members[2].wal_dir()).await.unwrap();
+    cluster.name_server.set_latency(Some(Duration::from_secs(4)));
+    cluster.start(2).unwrap();
+    cluster.wait_until_healthy(2).await.unwrap();
+}
+
 async fn wait_for_concurrent_lookups(cluster: &Cluster, count: usize) {
     wait::until("concurrent lookups", Duration::from_secs(20), async || {
         let names = cluster.name_server.pending();
