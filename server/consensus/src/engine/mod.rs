@@ -109,6 +109,8 @@ pub struct Capabilities {
     /// The distance from the index in a simple auth token to the entry that creates the token.
     pub token_index_lag: u64,
     pub lease_checkpoints: bool,
+    /// How many renewals a member can forward without delaying others.
+    pub concurrent_renewals: u32,
     pub policy: bool,
     /// The replacement of a member that has lost data, in one change.
     pub member_replacement: bool,
@@ -124,6 +126,7 @@ impl Capabilities {
         txn_range_checks: true,
         token_index_lag: 0,
         lease_checkpoints: true,
+        concurrent_renewals: u32::MAX,
         policy: true,
         member_replacement: true,
         corruption_checks: true,

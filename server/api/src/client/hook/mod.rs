@@ -143,7 +143,7 @@ impl PendingCall {
         response.summarize(&mut self.request);
     }
 
-    fn fail(&mut self, status: &Status) {
+    pub fn fail(&mut self, status: &Status) {
         self.request.call.outcome.code = crate::status::original_code(status);
         self.request.call.outcome.error = status.message().to_owned();
     }

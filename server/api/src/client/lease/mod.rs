@@ -1,7 +1,8 @@
 //! The Lease service. Only the leader tracks lease expiry, so keepalive and TTL requests are forwarded to it.
 
+mod pipeline;
+
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -12,10 +13,9 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
 use quorate_store::auth::{AuthStore, Caller};
 use quorate_store::{RequestError, Store, apply};
-use tokio::sync::Semaphore;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status, Streaming};
 
+use self::pipeline::{Pipeline, Renewal};
 use super::auth::Credentials;
 use super::decode_error;
 use super::hook::{Description, Effect, PendingCall};
@@ -25,55 +25,16 @@ use crate::status;
 
 /// Backoff between attempts while the leader is unknown or unreachable.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
-/// Maximum number of one stream's renewals that run concurrently.
-const MAX_BATCH: usize = 256;
-/// Maximum number of renewals in the running batches of all streams.
-const MAX_BATCHED: usize = 1024;
 
-type Renewed = Result<pb::LeaseKeepAliveResponse, Status>;
-
-#[derive(Clone)]
 pub struct Service {
     member: Member,
     lessor: Lessor,
-    batched: Arc<Semaphore>,
+    renewals: Pipeline,
 }
 
 impl Service {
     pub fn new(member: Member, lessor: Lessor) -> Self {
-        Self { member, lessor, batched: Arc::new(Semaphore::new(MAX_BATCHED)) }
-    }
-}
-
-/// The state of one keepalive stream.
-struct KeepAlive {
-    service: Service,
-    credentials: Credentials,
-}
-
-impl KeepAlive {
-    /// Serves the requests that have queued up. A client renews all its leases on one stream, so they could expire if
-    /// each renewal waited for its own confirmation by a quorum.
-    async fn serve_batch(self: Arc<Self>, mut batch: Vec<Result<pb::LeaseKeepAliveRequest, Status>>) -> Vec<Renewed> {
-        if batch.len() == 1 {
-            return vec![self.serve(batch.remove(0)).await];
-        }
-        // A task returns its permits even if the client stops reading.
-        let task = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _permits = self.service.batched.acquire_many(batch.len() as u32).await;
-            futures::future::join_all(batch.into_iter().map(|request| self.serve(request))).await
-        }));
-        task.await.unwrap_or_else(|_| vec![Err(status::raft(consensus::Error::Stopped))])
-    }
-
-    async fn serve(&self, request: Result<pb::LeaseKeepAliveRequest, Status>) -> Renewed {
-        let Service { member, lessor, .. } = &self.service;
-        let request = request.map_err(decode_error::map_status)?;
-        let description = Description::new("/etcdserverpb.Lease/LeaseKeepAlive", &request);
-        let mut call = PendingCall::start(member, self.credentials.clone(), description);
-        let result = renew(member, lessor, &self.credentials, request.id).await;
-        call.observe(result.as_ref());
-        result
+        Self { member, lessor, renewals: Pipeline::default() }
     }
 }
 
@@ -117,7 +78,7 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
     result.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
 }
 
-async fn renew(member: &Member, lessor: &Lessor, credentials: &Credentials, id: i64) -> Renewed {
+async fn authorize_renewal(member: &Member, credentials: &Credentials, id: i64) -> Result<(), Status> {
     let caller = member.identify(credentials).await?;
     let registry = member.store().auth();
     // Any user or role may have changed since `identify`. An error would end the stream, with all its leases.
@@ -126,16 +87,35 @@ async fn renew(member: &Member, lessor: &Lessor, credentials: &Credentials, id: 
     if registry.enabled() {
         member.read_lease_keys(id, move |keys| caller.check_write_all(&registry, keys)).await?.map_err(status::auth)?;
     }
-    // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
-    // revision read later would wrongly tell the client that the lease still existed at that revision.
-    let header = Some(member.header(member.store().revision()));
-    let ttl = run_on_leader(member, lessor, LeaseOp::Renew(id)).await?;
-    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+    Ok(())
+}
+
+async fn prepare_renewal(
+    member: Member,
+    lessor: Lessor,
+    credentials: Credentials,
+    request: Result<pb::LeaseKeepAliveRequest, Status>,
+) -> Result<Renewal<pb::LeaseKeepAliveResponse>, Status> {
+    let request = request.map_err(decode_error::map_status)?;
+    let (id, description) = (request.id, Description::new("/etcdserverpb.Lease/LeaseKeepAlive", &request));
+    let mut call = PendingCall::start(&member, credentials.clone(), description);
+    authorize_renewal(&member, &credentials, id).await.inspect_err(|status| call.fail(status))?;
+    let concurrency = member.raft().capabilities().concurrent_renewals;
+    let run = Box::pin(async move {
+        // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
+        // revision read later would wrongly tell the client that the lease still existed at that revision.
+        let header = Some(member.header(member.store().revision()));
+        let result = run_on_leader(&member, &lessor, LeaseOp::Renew(id)).await;
+        let result = result.map(|ttl| pb::LeaseKeepAliveResponse { header, id, ttl });
+        call.observe(result.as_ref());
+        result
+    });
+    Ok(Renewal { concurrency, run })
 }
 
 #[tonic::async_trait]
 impl Lease for Service {
-    type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Renewed> + Send>>;
+    type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
 
     async fn lease_grant(
         &self,
@@ -178,12 +158,12 @@ impl Lease for Service {
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        let (member, lessor) = (self.member.clone(), self.lessor.clone());
         let (credentials, requests) = Credentials::split(request);
-        let stream = Arc::new(KeepAlive { service: self.clone(), credentials });
-        let batches = requests.ready_chunks(MAX_BATCH).then(move |batch| stream.clone().serve_batch(batch));
-        let responses = batches.flat_map(futures::stream::iter);
+        let prepare = move |request| prepare_renewal(member.clone(), lessor.clone(), credentials.clone(), request);
+        let responses = self.renewals.clone().run(requests.then(prepare).boxed());
         // A stream that opens while the member diverts stays, because its client may have no other endpoint.
-        let state = (Box::pin(responses), self.member.diverts().subscribe());
+        let state = (responses, self.member.diverts().subscribe());
         let responses = futures::stream::unfold(state, |(mut responses, mut diverts)| async move {
             let response = tokio::select! {
                 biased;
