@@ -1,13 +1,14 @@
 //! Serializes responses to JSON. The pairs of a large response are serialized page by page, as the client reads them.
 
-use bytes::{BufMut, Bytes};
-use prost_reflect::MessageDescriptor;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use prost::Message;
 use quorate_machine::background::{self, YieldTimer};
 use quorate_proto::EncodedKeyValue;
+use quorate_proto::mvccpb::KeyValue;
 use tonic::Status;
 
 use super::codec::Encoded;
-use super::json::AsJson;
 use super::responses::{self, Line};
 use crate::client::kv::large::{Frames, LargeMessage, PLACEHOLDER, Section, Sections, Writer};
 
@@ -22,12 +23,9 @@ pub enum JsonBody {
 
 impl JsonBody {
     pub async fn serialize(message: Encoded, large: Option<LargeMessage>) -> Result<Self, Status> {
-        let descriptor = message.descriptor.clone();
         let text = convert(message.bytes(), || responses::message(&message.decode()?)).await?;
         let Some((sections, recipient)) = large.and_then(LargeMessage::take) else { return Ok(Self::Buffered(text)) };
-        let pair_type = descriptor.parent_pool().get_message_by_name("mvccpb.KeyValue");
-        let pair_type = pair_type.ok_or_else(|| Status::internal("mvccpb.KeyValue has no descriptor"))?;
-        Ok(Self::Chunked(recipient.send(|writer| write_with_pairs(text, sections, pair_type, writer))))
+        Ok(Self::Chunked(recipient.send(|writer| write_with_pairs(text, sections, writer))))
     }
 }
 
@@ -52,39 +50,43 @@ async fn in_background<T: Send + 'static>(
 }
 
 /// Replaces each placeholder in `text` by its pairs. Without pairs, a KV response has no text from users.
-async fn write_with_pairs(
-    text: Bytes,
-    sections: Sections,
-    pair_type: MessageDescriptor,
-    mut writer: Writer,
-) -> Result<(), Status> {
-    let placeholder = serialize_pairs(&pair_type, vec![Bytes::from_static(PLACEHOLDER).into()])?;
-    let (text, placeholder) = (String::from_utf8_lossy(&text), String::from_utf8_lossy(&placeholder));
+async fn write_with_pairs(text: Bytes, sections: Sections, mut writer: Writer) -> Result<(), Status> {
+    let placeholder = serialize_pairs(vec![Bytes::from_static(PLACEHOLDER).into()])?;
+    let text = String::from_utf8_lossy(&text);
     let mut around = text.split(&*placeholder).map(str::as_bytes).collect::<Vec<_>>().into_iter();
     for section in writer.begin(sections) {
         let Section::Pairs(_, mut pairs) = section else { continue };
         let mut before = around.next().unwrap_or_default();
         while let Some(page) = writer.next_page(&mut pairs).await? {
             writer.write(std::mem::replace(&mut before, b",")).await?;
-            let pair_type = pair_type.clone();
-            let json = in_background(move || serialize_pairs(&pair_type, page)).await?;
-            writer.write(&json).await?;
+            let json = in_background(move || serialize_pairs(page)).await?;
+            writer.write(json.as_bytes()).await?;
         }
     }
     writer.write(around.next().unwrap_or_default()).await?;
     writer.finish().await
 }
 
-fn serialize_pairs(pair_type: &MessageDescriptor, pairs: Vec<EncodedKeyValue>) -> Result<Vec<u8>, Status> {
-    let (mut json, mut timer) = (Vec::new(), YieldTimer::start());
+/// Avoids serde_json, which spends most of its time searching base64 for characters to escape.
+fn serialize_pairs(pairs: Vec<EncodedKeyValue>) -> Result<String, Status> {
+    let (mut json, mut timer) = (String::new(), YieldTimer::start());
     for pair in pairs {
-        if !json.is_empty() {
-            json.push(b',');
+        let KeyValue { key, create_revision, mod_revision, version, value, lease } =
+            KeyValue::decode(pair.into_bytes()).map_err(|error| responses::serialize_error(&error))?;
+        let number = |number: i64| if number == 0 { String::new() } else { number.to_string() };
+        let fields = [
+            ("key", BASE64_STANDARD.encode(key)),
+            ("create_revision", number(create_revision)),
+            ("mod_revision", number(mod_revision)),
+            ("version", number(version)),
+            ("value", BASE64_STANDARD.encode(value)),
+            ("lease", number(lease)),
+        ];
+        json.push_str(if json.is_empty() { "{" } else { ",{" });
+        for (at, (name, text)) in fields.iter().filter(|(_, text)| !text.is_empty()).enumerate() {
+            json.extend([if at == 0 { "\"" } else { ",\"" }, name, "\":\"", text, "\""]);
         }
-        let pair = Encoded::new(pair_type.clone(), pair.into_bytes()).decode()?;
-        // For a plain `Vec`, development builds reuse unoptimised code from another crate.
-        serde_json::to_writer((&mut json).writer(), &AsJson(&pair))
-            .map_err(|error| responses::serialize_error(&error))?;
+        json.push('}');
         timer.maybe_yield();
     }
     Ok(json)
@@ -93,9 +95,7 @@ fn serialize_pairs(pair_type: &MessageDescriptor, pairs: Vec<EncodedKeyValue>) -
 #[cfg(test)]
 mod tests {
     use futures::TryStreamExt;
-    use prost::Message;
     use prost_reflect::DescriptorPool;
-    use quorate_proto::mvccpb::KeyValue;
     use quorate_proto::served::etcdserverpb::{self as pb, response_op::Response as Op};
 
     use super::*;
@@ -115,7 +115,9 @@ mod tests {
     async fn large_message_is_chunked_without_changing_json() {
         // The last pair equals the placeholder.
         for (pairs, value_bytes) in [(10_000, 10), (1, 1 << 20), (1, 0)] {
-            let pair = KeyValue { key: "?".into(), value: vec![b'v'; value_bytes].into(), ..Default::default() };
+            let [create_revision, mod_revision, version, lease] = [1, 2, 3, -4].map(|n| n * value_bytes as i64);
+            let (key, value) = ("?".into(), vec![0xff; value_bytes].into());
+            let pair = KeyValue { key, create_revision, mod_revision, version, value, lease };
             let pair = EncodedKeyValue::from(&pair);
             let range = |kvs| Op::ResponseRange(pb::RangeResponse { kvs, count: 7, ..Default::default() });
             let response = txn([
