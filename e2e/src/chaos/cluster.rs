@@ -333,7 +333,7 @@ impl Cluster {
         members.map(|at| format!("m{at}={}", self.peer_url(at))).collect::<Vec<_>>().join(",")
     }
 
-    fn flags(&self, at: usize) -> Vec<String> {
+    pub fn flags(&self, at: usize) -> Vec<String> {
         let (member, trial) = (&self.members[at], &self.trial);
         let initial_cluster = member.joined.clone().unwrap_or_else(|| self.initial_cluster(0..trial.voters()));
         let mut flags = vec![

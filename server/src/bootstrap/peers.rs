@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use http::Response;
 use quorate_config::{Config, Url};
 use quorate_consensus::{CLUSTER_ID_HEADER, Timing, is_quorum};
 use quorate_member::fetch;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dialer;
+use quorate_tls::net::dial::{Dialer, Resolution};
 use serde::Deserialize;
 
 /// HTTP client for the peers, used before this member starts Raft.
@@ -58,10 +60,19 @@ impl<'a> PeerHttpClient<'a> {
         Self { dial, timeout: Timing::from_config(config).fetch }
     }
 
+    /// The first lookup of a name has its own timeout. Several checks pass if no peer responds, so slow DNS must not
+    /// hide one.
+    pub async fn get(self, url: &Url, path: &'static str) -> Option<Response<Bytes>> {
+        if !url.is_unix() {
+            tokio::time::timeout(fetch::SLOW_PEER_TIMEOUT, self.dial.look_up(url.host())).await.ok()?.ok()?;
+        }
+        fetch::get(&self.dial.clone().with_resolution(Resolution::LastKnown), url.as_str(), path, self.timeout).await
+    }
+
     /// Fetches the member list from all URLs concurrently, skipping unresponsive ones.
     pub async fn member_lists(self, urls: &[Url]) -> Vec<MemberList> {
         let requests = urls.iter().map(|url| async move {
-            let response = fetch::get(self.dial, url.as_str(), "/members", self.timeout).await?;
+            let response = self.get(url, "/members").await?;
             let cluster_id = response.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
             let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or_default();
             let members = serde_json::from_slice(response.body()).ok()?;
@@ -79,7 +90,7 @@ impl<'a> PeerHttpClient<'a> {
 
     /// Returns whether any of the peers can serve a linearizable read, which proves that it has a leader and a quorum.
     pub async fn has_quorum(self, urls: &[Url]) -> bool {
-        let requests = urls.iter().map(|url| fetch::get(self.dial, url.as_str(), "/downgrade/enabled", self.timeout));
+        let requests = urls.iter().map(|url| self.get(url, "/downgrade/enabled"));
         let mut responses: FuturesUnordered<_> = requests.collect();
         while let Some(response) = responses.next().await {
             if response.is_some_and(|response| response.status().is_success()) {

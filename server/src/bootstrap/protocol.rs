@@ -1,7 +1,6 @@
 //! Determines the peer protocol of a running cluster. A member that imports or joins adopts it.
 
 use quorate_config::Url;
-use quorate_member::fetch;
 use quorate_member::takeover::{EtcdVersion, TakeoverState};
 use serde_json::Value;
 
@@ -101,7 +100,7 @@ async fn protocol(peers: PeerHttpClient<'_>, url: &Url) -> Option<Protocol> {
 
 /// Returns [`Value::Null`] if the body isn't JSON, and `None` after a server error.
 async fn get_json(peers: PeerHttpClient<'_>, url: &Url, path: &'static str) -> Option<Value> {
-    let response = fetch::get(peers.dial, url.as_str(), path, peers.timeout).await?;
+    let response = peers.get(url, path).await?;
     (!response.status().is_server_error()).then(|| serde_json::from_slice(response.body()).unwrap_or_default())
 }
 

@@ -15,6 +15,7 @@ use quorate_member::data_dir::Loss;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_telemetry::throttle::Throttle;
+use quorate_tls::net::dial::Resolution;
 use quorate_wal::Wal;
 use tokio::time::Instant;
 
@@ -74,7 +75,9 @@ impl<H: Host> Recovery<'_, H> {
         let member_id = surviving.identity.member_id;
         if let Some(at) = members.get(&member_id)
             && !self.serves_peer_urls(at).await
-            && !ProcessId::fetch_all(self.dial, at, self.timing().fetch).await.contains(&attempts.process_id)
+            // That check has just looked up the names.
+            && let dial = self.dial.clone().with_resolution(Resolution::LastKnown)
+            && !ProcessId::fetch_all(&dial, at, self.timing().fetch).await.contains(&attempts.process_id)
         {
             mark!("recovery: corrupt copy of a member exits");
             return Err(Error::CorruptCopy {

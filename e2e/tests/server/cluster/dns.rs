@@ -105,6 +105,20 @@ async fn member_without_wal_is_replaced_while_dns_is_slow() {
     cluster.wait_until_healthy(2).await.unwrap();
 }
 
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn force_new_cluster_is_refused_while_dns_is_slow() {
+    let mut cluster = deploy("host-names").await;
+    cluster.stop(2).await.unwrap();
+    cluster.name_server.set_latency(Some(Duration::from_secs(3)));
+    let mut command = cluster.machines.command(2, &cluster.server);
+    command.args(cluster.flags(2)).arg("--force-new-cluster");
+    cluster.machines.start(2, command).unwrap();
+    let forced = &mut cluster.machines.member_mut(2).unwrap().process;
+    assert!(!forced.wait_for_exit().await.unwrap().success());
+    assert!(forced.log().contains("the other members have a quorum"), "{}", forced.log());
+}
+
 async fn wait_for_concurrent_lookups(cluster: &Cluster, count: usize) {
     wait::until("concurrent lookups", Duration::from_secs(20), async || {
         let names = cluster.name_server.pending();

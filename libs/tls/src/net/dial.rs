@@ -124,6 +124,14 @@ impl Dialer {
         }
     }
 
+    /// Waits until a connection with [`Resolution::LastKnown`] needn't wait for DNS.
+    pub async fn look_up(&self, host: &str) -> io::Result<()> {
+        if self.network.is_none() {
+            tcp::resolve(host, 0, Resolution::LastKnown).await?;
+        }
+        Ok(())
+    }
+
     /// Like [`Self::connect`], with a timeout. The error mentions a failed or slow DNS lookup.
     pub async fn connect_within(&self, address: &Address, timeout: Duration) -> io::Result<Stream> {
         let error = match tokio::time::timeout(timeout, self.connect(address)).await {

@@ -52,7 +52,6 @@ impl Pod {
     async fn try_identify(&self, config: &Config, dial: &Dialer, member_id: u64) -> Result<BootstrapInfo, String> {
         let count = self.scale.get().await.map_err(|error| error_chain(&error))?.pods();
         let others: Vec<_> = (0..count).filter(|at| *at != self.ordinal).map(|at| self.urls.url(at)).collect();
-        let dial = &pod_dialer(dial);
         let peers = PeerHttpClient::new(config, dial);
         let lists = peers.member_lists(&parse_urls(&others)).await;
         if let Some(list) = lists.iter().find(|list| list.members.iter().any(|member| member.id == member_id)) {
