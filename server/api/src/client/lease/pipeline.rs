@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::future::{self, BoxFuture};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
@@ -54,15 +54,23 @@ impl Pipeline {
         own: Arc<Semaphore>,
         Renewal { concurrency, run }: Renewal<T>,
     ) -> BoxFuture<'static, Result<T, Status>> {
-        tokio::select! {
-            biased;
-            permit = own.acquire_owned() => run.inspect(|_| drop(permit)).boxed(),
-            permits = self.0.clone().acquire_many_owned(SHARED_PERMITS.div_ceil(concurrency)) => {
-                // A task returns its permits even if the client stops reading.
-                let task = AbortOnDropHandle::new(tokio::spawn(run.inspect(|_| drop(permits))));
-                task.map(|joined| joined.unwrap_or_else(|_| Err(status::stopped()))).boxed()
-            }
+        if let Ok(permit) = own.clone().try_acquire_owned() {
+            return run.inspect(|_| drop(permit)).boxed();
         }
+        let shared = self.0.clone().acquire_many_owned(SHARED_PERMITS.div_ceil(concurrency));
+        let (started_tx, started) = oneshot::channel::<()>();
+        // A task takes and returns its permits even if the client stops reading.
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _permits = tokio::select! {
+                permit = own.acquire_owned() => permit,
+                permits = shared => permits,
+            };
+            drop(started_tx);
+            run.await
+        }));
+        // With one waiting renewal each, the streams take turns.
+        let _ = started.await;
+        task.map(|joined| joined.unwrap_or_else(|_| Err(status::stopped()))).boxed()
     }
 }
 
@@ -94,8 +102,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stream_never_waits_for_another() {
         let pipeline = Pipeline::default();
-        let (_, other) = tokio::join!(responses(pipeline.clone(), &[60; 9]), responses(pipeline, &[1, 1]));
-        assert_eq!(other, [(0, 1), (1, 2)]);
+        tokio::spawn(responses(pipeline.clone(), &[60; 9]));
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(responses(pipeline, &[1, 1]).await, [(0, 1), (1, 2)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stream_whose_client_stops_reading_keeps_no_permit() {
+        let pipeline = Pipeline::default();
+        let mut stalled = pipeline.clone().run(stream::iter(0..9).map(|id| renewal(id, 1 + id)).boxed());
+        stalled.next().await;
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(pipeline.0.available_permits(), SHARED_PERMITS as usize);
     }
 
     #[tokio::test(start_paused = true)]
