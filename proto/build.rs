@@ -46,12 +46,13 @@ const DESCRIBED: [&str; 8] = [
     "v3lockpb/v3lock.proto",
 ];
 
-const BOTH_SIDES: [&str; 5] = [
+const BOTH_SIDES: [&str; 6] = [
     "grpc/health/v1/health.proto",
     "quorate/insight.proto",
     "quorate/peer.proto",
     "quorate/policy.proto",
     "quorate/takeover.proto",
+    "quorate/tenants.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -68,7 +69,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     generate(servers, "served", &SERVED)?;
 
-    generate(tonic_prost_build::configure(), "both_sides", &BOTH_SIDES)?;
+    // Members store these maps, and must encode them alike.
+    generate(tonic_prost_build::configure().btree_map(".quorate.tenants"), "both_sides", &BOTH_SIDES)?;
     describe("described.bin", &DESCRIBED)
 }
 

@@ -41,6 +41,7 @@ package!(/** The protocol between members. */ peer, "both_sides", "quorate.peer"
 package!(/** Usage by prefix, load by client, the audit log. */ insight, "both_sides", "quorate.insight");
 package!(/** Prefix quotas, user limits, leader priorities. */ policy, "both_sides", "quorate.policy");
 package!(/** The takeover of a running etcd cluster. */ takeover, "both_sides", "quorate.takeover");
+package!(/** Quotas and limits with all their maxima. */ tenants, "both_sides", "quorate.tenants");
 
 /// `FileDescriptorSet` of etcd's services. It contains the methods with their HTTP paths, the messages, and the
 /// comments.

@@ -1,7 +1,7 @@
 //! The unary RPCs of etcd's API and of Quorate's own services, with their gRPC paths and response types.
 
 use prost::Message;
-use quorate_proto::{etcdserverpb as pb, insight, policy, takeover};
+use quorate_proto::{etcdserverpb as pb, insight, policy, takeover, tenants};
 
 /// The request type of a unary RPC. Streaming RPCs use the generated clients instead.
 pub trait Call: Message + Clone + Default + 'static {
@@ -85,4 +85,7 @@ extensions! {
     policy "Policy/Update" UpdateRequest -> UpdateResponse;
     takeover "Takeover/Status" StatusRequest -> StatusResponse, repeatable;
     takeover "Takeover/Finalize" FinalizeRequest -> FinalizeResponse, repeatable;
+    tenants "Tenants/Get" GetRequest -> GetResponse, repeatable;
+    tenants "Tenants/Set" SetRequest -> SetResponse, repeatable;
+    tenants "Tenants/Disconnect" DisconnectRequest -> DisconnectResponse;
 }

@@ -27,6 +27,8 @@ pub struct Connection {
     pub token: Option<Token>,
     /// Whether a member without a leader must reject RPCs and end streams, instead of waiting for an election.
     pub require_leader: bool,
+    /// Whether an administrator's transactions are exempt from the quotas.
+    pub is_undo: bool,
     /// The gRPC timeout, which the member enforces too.
     pub timeout: Option<Duration>,
     /// Applies to [`Connection::call`]. Generated clients have their own limit.
@@ -39,7 +41,7 @@ pub type Transport = InterceptedService<Channel, Connection>;
 impl Connection {
     pub fn new(channel: Channel) -> Self {
         let max_response_bytes = DEFAULT_MAX_RESPONSE_BYTES;
-        Self { channel, token: None, require_leader: false, timeout: None, max_response_bytes }
+        Self { channel, token: None, require_leader: false, is_undo: false, timeout: None, max_response_bytes }
     }
 
     pub async fn open(dialer: Dialer, address: Address, connect_timeout: Duration) -> Result<Self, transport::Error> {
@@ -75,6 +77,9 @@ impl Interceptor for Connection {
         }
         if self.require_leader {
             request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
+        }
+        if self.is_undo {
+            request.metadata_mut().insert(quorate_policy::UNDO_HEADER, AsciiMetadataValue::from_static("true"));
         }
         if let Some(timeout) = self.timeout {
             request.set_timeout(timeout);

@@ -19,6 +19,8 @@ pub struct Usage {
     pub live_bytes: u64,
     /// All other versions and tombstones that the last compaction has kept, or that were written after it.
     pub history_bytes: u64,
+    /// The number of all those versions and tombstones. Only the store knows it.
+    pub versions: u64,
 }
 
 impl Usage {
@@ -32,11 +34,12 @@ impl AddAssign for Usage {
         self.keys += other.keys;
         self.live_bytes += other.live_bytes;
         self.history_bytes += other.history_bytes;
+        self.versions += other.versions;
     }
 }
 
 impl From<&UsageNode> for Usage {
     fn from(node: &UsageNode) -> Self {
-        Self { keys: node.keys, live_bytes: node.live_bytes, history_bytes: node.history_bytes }
+        Self { keys: node.keys, live_bytes: node.live_bytes, history_bytes: node.history_bytes, versions: 0 }
     }
 }

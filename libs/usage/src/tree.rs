@@ -194,7 +194,7 @@ mod tests {
     }
 
     fn usage(bytes: u64) -> Usage {
-        Usage { keys: 1, live_bytes: bytes, history_bytes: 2 * bytes }
+        Usage { keys: 1, live_bytes: bytes, history_bytes: 2 * bytes, versions: 0 }
     }
 
     fn outline(mut tree: TreeBuilder, keys: &[(&str, u64)]) -> String {

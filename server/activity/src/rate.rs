@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_policy::{Maximum, Refusal};
 use quorate_proto::policy::UserLimit;
 use tonic::Status;
 
@@ -29,6 +30,15 @@ pub enum Exceeded {
 }
 
 impl Exceeded {
+    pub fn refusal(self, user: &str) -> Refusal {
+        let (maximum, value) = match self {
+            Self::Reads(value) => (Maximum::Reads, value),
+            Self::Writes(value) => (Maximum::Writes, value),
+            Self::ExpensiveRanges(value) => (Maximum::ExpensiveRanges, value),
+        };
+        Refusal::for_user(user, maximum, value.into())
+    }
+
     /// etcd's client retries a read with backoff after `Unavailable`, unless it knows the message. It never retries a
     /// write, so writes get the exact `ErrTooManyRequests`, which tells applications that nothing was written.
     pub fn status(self, cost: Cost) -> Status {
@@ -46,7 +56,7 @@ pub struct RangePermit {
 
 #[derive(Default)]
 pub struct RateLimiter {
-    /// Has only users with a limit, so clients can't make it grow.
+    /// Has only users and verified CNs, so clients can't make it grow.
     users: Mutex<HashMap<String, User>>,
 }
 

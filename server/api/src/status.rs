@@ -4,6 +4,7 @@
 //! every error that is missing here.
 
 use quorate_consensus::{self as consensus, ChangeRefusal, StrictRefusal};
+use quorate_policy::{REFUSAL_HEADER, Refusal};
 use quorate_store::{self as store, RequestError};
 use tonic::{Code, Status};
 
@@ -73,7 +74,9 @@ pub fn refusal(refusal: RequestError) -> Status {
         RequestError::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
         RequestError::LeaseExists => (Code::FailedPrecondition, "etcdserver: lease already exists"),
         RequestError::LeaseTtlTooLarge => (Code::OutOfRange, "etcdserver: too large lease TTL"),
-        RequestError::NoSpace | RequestError::QuotaExceeded => return no_space(),
+        RequestError::NoSpace => return no_space(),
+        RequestError::QuotaExceeded(refusal) => return with_rule(no_space(), &refusal),
+        RequestError::TooManyLeases(_) => return Status::resource_exhausted(format!("etcdserver: {refusal}")),
         RequestError::PolicyTooLarge => return Status::invalid_argument(format!("etcdserver: {refusal}")),
         RequestError::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
         RequestError::Auth(reason) => return auth(reason),
@@ -82,6 +85,14 @@ pub fn refusal(refusal: RequestError) -> Status {
         }
     };
     Status::new(code, message)
+}
+
+/// Names the rule in the metadata of a status that must keep etcd's message.
+pub fn with_rule(mut status: Status, refusal: &Refusal) -> Status {
+    if let Ok(text) = refusal.to_string().parse() {
+        status.metadata_mut().insert(REFUSAL_HEADER, text);
+    }
+    status
 }
 
 pub fn auth(reason: store::auth::AuthError) -> Status {

@@ -82,7 +82,7 @@ async fn run_in(
     // Must come before anything is written: on a full disk, this frees the reserved space.
     let disks = check_disks(&config, &data_dir);
     let disk_full_gate = DiskFullGate::new();
-    let hook = client::Hook::new(Audit::open(&config, &metrics)?, metrics.server.rate_limited.clone());
+    let hook = client::Hook::new(Audit::open(&config, &metrics)?, metrics.tenants.clone());
     let gateway_routes = config.enable_grpc_gateway.then(gateway::Routes::load).transpose()?;
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: Some(&sockets) };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
@@ -374,10 +374,12 @@ impl RunningMember {
         if http.is_empty() {
             services = services.with_http(router.clone());
         }
+        let store = self.member.store().clone();
+        let spare = quorate_api::listener::Spare::new(move || store.auth().enabled());
         for listener in grpc {
             let services = services.clone();
             let serve = move |request, _: &Totals| services.serve(request);
-            let listener = listener.divert_while(self.member.diverts().subscribe());
+            let listener = listener.divert_while(self.member.diverts().subscribe()).with_spare(spare.clone());
             self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));
         }
         for listener in http {

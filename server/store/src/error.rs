@@ -5,6 +5,8 @@ use std::{io, path::PathBuf};
 use quorate_format::position::Position;
 use quorate_machine::full_disk;
 
+use quorate_policy::Refusal;
+
 use super::auth;
 use super::policy::MAX_POLICY_BYTES;
 
@@ -116,7 +118,7 @@ fn is_read_eio(message: &str) -> bool {
 }
 
 /// The reason why the store rejects a request. Every member rejects the same log entry for the same reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     #[error("key not found")]
     KeyNotFound,
@@ -135,7 +137,9 @@ pub enum RequestError {
     NoSpace,
     /// The request would exceed the quota of a prefix.
     #[error("prefix quota exceeded")]
-    QuotaExceeded,
+    QuotaExceeded(Box<Refusal>),
+    #[error("too many leases: {0}")]
+    TooManyLeases(Box<Refusal>),
     #[error(
         "quotas, limits and leader priorities would exceed {} KiB in total: delete some, or use shorter prefixes",
         MAX_POLICY_BYTES >> 10

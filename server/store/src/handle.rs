@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_machine::disk::Disk;
+use quorate_policy::Rule;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::policy::QuotaStatus;
 use quorate_proto::served::etcdserverpb::response_op::Response;
@@ -370,6 +371,16 @@ impl Store {
     /// Returns the prefix quotas with their usage, ordered by prefix.
     pub fn quotas(&self) -> Vec<QuotaStatus> {
         self.shared.read().quotas.statuses()
+    }
+
+    /// Like [`Store::quotas`], with all maxima.
+    pub fn quota_rules(&self) -> Vec<Rule> {
+        self.shared.read().quotas.rules()
+    }
+
+    /// Like [`Store::quota_rules`], but returns `None` if the store is locked.
+    pub fn try_quota_rules(&self) -> Option<Vec<Rule>> {
+        Some(self.shared.try_read()?.quotas.rules())
     }
 
     pub fn tokens(&self) -> &Tokens {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::authpb::{Role, User};
-use quorate_proto::leasepb;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::served::etcdserverpb as pb;
 
@@ -17,6 +16,7 @@ use super::error::Error;
 use super::integrity::terms::TermHistory;
 use super::kv::index::{Builder, RestoredRow};
 use super::kv::row::{KeyValueRef, RowKey};
+use super::lease::LeaseRow;
 use super::partial;
 use super::policy::Policy;
 use super::size::row_bytes;
@@ -71,9 +71,7 @@ fn restore_meta(state: &mut State, backend: &dyn Backend) -> Result<Option<meta:
 fn restore_leases(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     for_each(backend, Family::Lease, |key, value| {
         state.rows_bytes += row_bytes(Family::Lease, key.len(), value.len());
-        let leasepb::Lease { id, ttl, remaining_ttl } =
-            leasepb::Lease::decode(value).map_err(|_| corrupt(Family::Lease))?;
-        state.leases.insert(id, ttl, remaining_ttl);
+        state.leases.insert(LeaseRow::decode(value).map_err(|_| corrupt(Family::Lease))?);
         Ok(())
     })
 }

@@ -17,7 +17,7 @@ use super::integrity::terms::TermHistory;
 use super::kv::index::Index;
 use super::kv::revision_blocks;
 use super::lease::Leases;
-use super::policy::{FENCE, Policy, quotas::Quotas};
+use super::policy::{Format, Policy, fence, quotas::Quotas, strip_fence};
 use super::size::{self, Size};
 
 /// All state that log entries read or change. Readers share its lock. The writer locks it exclusively while it applies
@@ -142,7 +142,7 @@ pub(super) mod meta {
     /// Contains an [`Applied`]. Written with every batch.
     pub const APPLIED: &str = "applied";
     /// Contains the position of the last membership entry (term and index) and the membership in `raft`'s encoding.
-    /// While the row [`POLICY`] exists, [`FENCE`] is between them.
+    /// While the row [`POLICY`] exists, its [`fence`] is between them.
     pub const MEMBERSHIP: &str = "membership";
     /// Contains the [`Policy`], unless it is empty.
     pub const POLICY: &str = "policy";
@@ -193,15 +193,14 @@ pub(super) mod meta {
         }
     }
 
-    pub fn encode_membership(position: Position, membership: &[u8], has_policy: bool) -> Bytes {
-        let fence = if has_policy { FENCE } else { &[] };
-        [&position.term.to_be_bytes(), &position.index.to_be_bytes(), fence, membership].concat().into()
+    pub fn encode_membership(position: Position, membership: &[u8], policy: Format) -> Bytes {
+        [&position.term.to_be_bytes(), &position.index.to_be_bytes(), fence(policy), membership].concat().into()
     }
 
     pub fn decode_membership(row: &Bytes) -> Result<(Position, Bytes), Error> {
         match row.as_chunks() {
             ([term, index, ..], _) => {
-                let membership = row[16..].strip_prefix(FENCE).unwrap_or(&row[16..]);
+                let membership = strip_fence(&row[16..]).unwrap_or(&row[16..]);
                 Ok((Position::new(u64::from_be_bytes(*term), u64::from_be_bytes(*index)), row.slice_ref(membership)))
             }
             _ => Err(corrupt(MEMBERSHIP)),

@@ -268,7 +268,7 @@ impl Client {
     async fn connection_until(&mut self, require_leader: bool, deadline: Instant) -> Result<Connection, Error> {
         let channel = self.connect_until(deadline).await?;
         let token = self.token.clone();
-        Ok(Connection { channel, token, require_leader, timeout: None, max_response_bytes: self.max_recv_bytes })
+        Ok(Connection { token, require_leader, max_response_bytes: self.max_recv_bytes, ..Connection::new(channel) })
     }
 
     /// Returns the current channel, or connects to the first endpoint that accepts. If all endpoints refuse, retries

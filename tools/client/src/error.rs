@@ -153,6 +153,12 @@ impl Error {
             Self::Discovery { .. } => ExitKind::Error,
             Self::Status(_) | Self::Deadline(_) | Self::TooLarge { .. } | Self::Unsupported | Self::Password(_) => exit,
         };
+        if let Self::Status(status) = &self
+            && let Some(Ok(rule)) = status.metadata().get(quorate_policy::REFUSAL_HEADER).map(|rule| rule.to_str())
+        {
+            // Scripts match on the line with etcd's message.
+            return Failure::new(exit, format!("{self}\nCause: {rule}"));
+        }
         Failure::new(exit, self)
     }
 }

@@ -20,6 +20,7 @@ pub mod key_range;
 pub mod log;
 pub mod output;
 mod retry;
+pub mod rules;
 pub mod scan;
 mod size;
 pub mod usage;

@@ -25,7 +25,7 @@ pub(super) async fn max_keys(cluster: &Cluster) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn quota_survives_restore_and_limits_undo_but_not_replay() {
+async fn quota_survives_restore_and_limits_neither_undo_nor_replay() {
     let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
     let (client, live) = (&mut cluster.client().await.unwrap(), endpoints(&cluster));
     set_max_keys(&cluster, 1).await;
@@ -44,7 +44,8 @@ async fn quota_survives_restore_and_limits_undo_but_not_replay() {
 
     write(client, "app/ app/y=1 app/z=1").await;
     let undo = format!("undo {live} --prefix=app/ {at} --yes");
-    fixture.fails(&undo, "NoSpace").await;
+    fixture.succeeds(&undo).await;
+    assert_eq!(contents(client).await, "app/a=1 app/b=1 app/y=1 app/z=1");
     fixture.succeeds(&format!("{undo} --delete-added")).await;
     assert_eq!(contents(client).await, "app/a=1 app/b=1");
 }

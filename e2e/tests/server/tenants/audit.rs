@@ -149,7 +149,7 @@ async fn audit_log_has_every_kind_of_request_but_no_values_or_passwords() {
         json!({"method": "Range", "subject": "revision:4 count_only"}),
         json!({"method": "Lock", "result": "PermissionDenied"}),
         json!({"method": "Observe", "result": "PermissionDenied"}),
-        json!({"subject": "set quota \"q\" max-keys:7 max-bytes:none max-history-bytes:none"}),
+        json!({"subject": "set quota \"q\" max-keys:7"}),
     ] {
         assert_has(&lines, fields);
     }

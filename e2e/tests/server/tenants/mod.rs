@@ -2,6 +2,7 @@
 
 mod audit;
 mod du;
+mod leaks;
 mod limits;
 mod quotas;
 mod top;

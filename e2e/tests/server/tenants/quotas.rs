@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use etcd_client::{Txn, TxnOp};
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::client::ctl::{Ctl, Output};
 use quorate_e2e::cluster::Cluster;
@@ -10,27 +11,32 @@ use serde_json::{Value, json};
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// Runs etcdctl against one member.
-struct Etcdctl(Ctl);
+pub struct Etcdctl(Ctl);
 
 impl Etcdctl {
-    fn new(cluster: &Cluster, at: usize) -> Self {
+    pub fn new(cluster: &Cluster, at: usize) -> Self {
         Self(Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()[at..=at]).unwrap().argument("--command-timeout=30s"))
     }
 
-    async fn run(&self, line: &str) -> Output {
+    /// The password is the user's name.
+    pub fn user(&self, name: &str) -> Self {
+        Self(self.0.clone().argument(format!("--user={name}:{name}")))
+    }
+
+    pub async fn run(&self, line: &str) -> Output {
         self.0.run(&line.split(' ').collect::<Vec<_>>()).await.unwrap()
     }
 
-    async fn ok(&self, line: &str) -> String {
+    pub async fn ok(&self, line: &str) -> String {
         self.run(line).await.success().unwrap()
     }
 
-    async fn fails(&self, line: &str, reason: &str) {
+    pub async fn fails(&self, line: &str, reason: &str) {
         let output = self.run(line).await;
         assert!(output.code != 0 && output.stderr.contains(reason), "{line}: {output:?}");
     }
 
-    async fn json(&self, line: &str) -> Value {
+    pub async fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.ok(&format!("{line} -w json")).await).unwrap()
     }
 }
@@ -46,6 +52,11 @@ async fn quota_stops_only_its_prefix_and_changes_while_a_member_is_down() {
     for at in 0..3 {
         Etcdctl::new(&cluster, at).fails("put /a/2 x", NO_SPACE).await;
     }
+    ctl.fails("put /a/2 x", r#"Cause: the quota for "/a/" has max-keys 1"#).await;
+    let (_, metrics) = cluster.members()[follower].get("/metrics").await.unwrap();
+    for (name, value) in [("rule_refusals_total", 2), ("quota_usage", 1), ("quota_maximum", 1)] {
+        assert!(metrics.contains(&format!(r#"quorate_{name}{{subject="/a/",maximum="max-keys"}} {value}"#)), "{name}");
+    }
     ctl.ok("put /b/1 x").await;
     assert_eq!(ctl.ok("alarm list").await, "");
     cluster.member(follower).running().unwrap().wait_for_log("prefix quota exceeded").await.unwrap();
@@ -57,6 +68,71 @@ async fn quota_stops_only_its_prefix_and_changes_while_a_member_is_down() {
     ctl.ok("put /a/2 x").await;
     ctl.ok("quota delete /a/").await;
     ctl.fails("quota set /a/ --max-keys 1", "is unreachable").await;
+}
+
+#[tokio::test]
+async fn concurrent_sets_through_all_members_take_effect() {
+    let cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let flags = ["max-keys", "max-bytes", "max-history-bytes"];
+    for prefix in 0..10 {
+        let set = async |at| Etcdctl::new(&cluster, at).ok(&format!("quota set {prefix} --{} 9", flags[at])).await;
+        futures::future::join_all((0..3).map(set)).await;
+    }
+    let list = Etcdctl::new(&cluster, 0).ok("quota list").await;
+    assert!(list.lines().count() == 11 && !list.contains("none"), "{list}");
+}
+
+#[tokio::test]
+async fn full_quota_admits_compactor_while_a_member_is_down() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    cluster.transfer_leadership(0).await.unwrap();
+    Etcdctl::new(&cluster, 0).ok("quota set c --max-keys 0").await;
+    cluster.member(2).kill().unwrap();
+    let mut client = cluster.members()[1].client().await.unwrap();
+    let put = |key| TxnOp::put(key, "22", None);
+    client.txn(Txn::new().and_then([put("compact_rev_key")])).await.unwrap();
+    client.txn(Txn::new().and_then([put("compact_rev_key"), put("c")])).await.unwrap_err();
+    cluster.launch(2).unwrap();
+    cluster.member(2).ready().await.unwrap();
+    assert_eq!(Etcdctl::new(&cluster, 2).ok("get c --prefix").await, "compact_rev_key\n22\n");
+}
+
+#[tokio::test]
+#[ignore = "needs history"]
+async fn only_new_maxima_exclude_release_0_1_2() {
+    let old = binaries::from_history("cec0e9d6/etcd").unwrap();
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
+    cluster.member(0).set_binary(&old);
+    cluster.launch_all().await.unwrap();
+    let [first, ctl] = [0, 1].map(|at| Etcdctl::new(&cluster, at));
+    for leader in [0, 2] {
+        cluster.transfer_leadership(leader).await.unwrap();
+        first.ok(&format!("quota set c --max-bytes {leader}")).await;
+        assert_eq!(ctl.json(&format!("quota set c --max-keys {leader}")).await[0]["max_bytes"], leader);
+        ctl.fails("limit set a --max-leases 1", "so upgrade it").await;
+        let compactor = Txn::new().and_then([TxnOp::put("compact_rev_key", "1", None)]);
+        let refusal = cluster.members()[1].client().await.unwrap().txn(compactor).await.unwrap_err();
+        assert!(refusal.to_string().contains(NO_SPACE), "{refusal}");
+    }
+
+    let id = cluster.members()[0].id().await.unwrap();
+    cluster.member(0).terminate().await.unwrap();
+    // After the kill, the rule is only in the WAL. After the graceful stop, it is in the store.
+    for (line, is_killed) in [("limit set a --max-leases 1", true), ("limit list", false), ("limit delete a", false)] {
+        cluster.member(0).set_flavour(Flavour::Quorate);
+        cluster.launch(0).unwrap();
+        cluster.member(0).ready().await.unwrap();
+        first.ok(line).await;
+        if is_killed { cluster.member(0).kill() } else { cluster.member(0).terminate().await.map(drop) }.unwrap();
+        cluster.member(0).set_binary(&old);
+        cluster.launch(0).unwrap();
+        if !line.contains("delete") {
+            assert!(!cluster.member(0).running().unwrap().wait_for_exit().await.unwrap().success());
+            cluster.member(0).kill().unwrap();
+        }
+    }
+    cluster.member(0).ready().await.unwrap();
+    assert_eq!(cluster.members()[0].id().await.unwrap(), id);
 }
 
 #[tokio::test]
@@ -114,7 +190,7 @@ async fn restore_keeps_rules_unless_etcd_runs_on_the_data() {
     ctl.ok("put /a/1 x").await;
     let rules = [
         ("quota list", ctl.json("quota set /a/ --max-keys 1").await),
-        ("limit list", ctl.json("limit set a --writes-per-second 5").await),
+        ("limit list", ctl.json("limit set a --writes-per-second 5 --max-leases 2").await),
         ("leader-priority list", ctl.json(&format!("leader-priority set {} 2", source.members()[0].name())).await),
     ];
     ctl.0.run(&["snapshot", "save", snapshot.to_str().unwrap()]).await.unwrap().success().unwrap();

@@ -7,10 +7,12 @@ use futures::future::{BoxFuture, FutureExt};
 use quorate_activity::Client;
 use quorate_config::Config;
 use quorate_consensus as consensus;
+use quorate_policy::Maxima;
 use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::RequestError::{QuotaExceeded, TooManyLeases};
 use quorate_store::auth::{AuthError, AuthStore, Caller};
 use quorate_store::{self as store, LeaseKeys, Store, apply};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tonic::Status;
 
 use super::auth::{Authenticator, Credentials};
@@ -19,7 +21,7 @@ use super::kv::guard;
 use super::kv::large::ResponseMemory;
 use super::kv::quota::{self, NoSpace};
 use super::kv::read_limiter::ReadLimiter;
-use crate::listener::Remote;
+use super::policy::exemption;
 use crate::status;
 
 /// Handle to the member, shared by the client services. Cheap to clone.
@@ -40,6 +42,7 @@ struct Inner {
     page_reads: ReadLimiter,
     response_memory: ResponseMemory,
     hook: Hook,
+    policy_edits: Mutex<()>,
     diverts: watch::Sender<bool>,
 }
 
@@ -99,6 +102,7 @@ impl Member {
             page_reads: ReadLimiter::streamed(),
             response_memory: ResponseMemory::new(limits.response_pool_bytes),
             hook,
+            policy_edits: Mutex::default(),
             diverts,
         }))
     }
@@ -164,8 +168,17 @@ impl Member {
 
     /// Names the sender of a request for logs and limits. Permissions need [`Member::identify`].
     pub fn client(&self, credentials: &Credentials) -> Client {
-        let Remote { address, certificate } = credentials.remote.clone();
+        let (address, certificate) = (credentials.remote.address, credentials.remote.certificate.clone());
         Client { user: self.0.authenticator.user_name(credentials, &self.0.store), certificate, address }
+    }
+
+    pub fn user_limits(&self, name: &str) -> Maxima {
+        self.0.store.policy().limits(name, self.0.store.auth().is_root(name))
+    }
+
+    /// Held from reading the policy until its edit is applied.
+    pub fn policy_edits(&self) -> &Mutex<()> {
+        &self.0.policy_edits
     }
 
     pub fn authenticator(&self) -> &Authenticator {
@@ -254,12 +267,12 @@ impl Member {
         loop {
             let caller = self.identify(credentials).await?;
             if caller.revision == 0 {
-                return self.submit(request).await.map_err(status::raft);
+                return self.submit(credentials, request).await.map_err(status::raft);
             }
             let (username, auth_revision) = (caller.name, caller.revision);
             let mut request = request.clone();
             request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
-            match self.submit(request).await {
+            match self.submit(credentials, request).await {
                 // The auth revision changed before apply, so the request had no effect. Re-authenticate and retry.
                 Err(consensus::Error::Refused(store::RequestError::Auth(AuthError::OldRevision)))
                     if attempt < MAX_ATTEMPTS =>
@@ -271,10 +284,28 @@ impl Member {
         }
     }
 
-    async fn submit(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, consensus::Error> {
+    async fn submit(
+        &self,
+        credentials: &Credentials,
+        request: Box<pb::InternalRaftRequest>,
+    ) -> Result<apply::Response, consensus::Error> {
         let needs_check = !self.0.raft.capabilities().checks_at_apply
             || request.header.is_some() && self.0.store.auth().needs_check_before_proposal();
-        if needs_check { Box::pin(guard::propose(self, request)).await } else { self.0.raft.propose(request).await }
+        let exempt = exemption::applies(self, credentials, &request).then(|| request.clone());
+        let outcome = if needs_check {
+            Box::pin(guard::propose(self, request)).await
+        } else {
+            self.0.raft.propose(request).await
+        };
+        if let Err(consensus::Error::Refused(QuotaExceeded(refusal) | TooManyLeases(refusal))) = &outcome {
+            if let Some(request) = exempt
+                && let Some(outcome) = Box::pin(exemption::propose(self, request)).await
+            {
+                return outcome;
+            }
+            self.0.hook.count(refusal);
+        }
+        outcome
     }
 
     /// Rejects a request that adds `cost_bytes` if a majority of members have a full disk, or if the database would

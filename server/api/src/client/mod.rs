@@ -12,7 +12,7 @@ pub mod kv;
 mod lease;
 mod maintenance;
 mod member;
-mod policy;
+pub mod policy;
 mod probe;
 mod rpc_tracker;
 mod scrape;

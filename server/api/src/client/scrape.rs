@@ -1,8 +1,12 @@
 //! Metrics that are sampled from Raft and the store at scrape time.
 
+use quorate_policy::Rule;
 use quorate_telemetry::metrics::{Metrics, set_counter};
 
 use super::member::Member;
+
+/// Bounds the number of series.
+const MAX_REPORTED_MAXIMA: usize = 100;
 
 /// Returns the [`Metrics::on_scrape`] callback that samples Raft and store state.
 pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
@@ -49,6 +53,9 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         metrics
             .server
             .set_alarms(store.alarms().into_iter().map(|alarm| (alarm.member_id, alarm.alarm().as_str_name())));
+        if let Some(quotas) = store.try_quota_rules() {
+            report_fullest(metrics, &quotas);
+        }
         let watch = store.watch().counters();
         metrics.mvcc.watchers.set(watch.watchers());
         metrics.mvcc.watch_streams.set(watch.streams());
@@ -56,6 +63,15 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         metrics.mvcc.slow_watchers.set(backlog.slow_watchers);
         metrics.mvcc.pending_events.set(backlog.pending_events);
     }
+}
+
+fn report_fullest(metrics: &Metrics, quotas: &[Rule]) {
+    let mut maxima = Vec::new();
+    for Rule { subject, maxima: values, usage, .. } in quotas {
+        maxima.extend(values.iter().map(|(name, value)| (&subject[..], name.as_str(), usage[name], *value)));
+    }
+    maxima.sort_by_key(|(_, _, usage, value)| usage.saturating_mul(1000) / value.max(&1));
+    metrics.tenants.set_quotas(maxima.into_iter().rev().take(MAX_REPORTED_MAXIMA));
 }
 
 fn saturating_i64(value: u64) -> i64 {

@@ -21,13 +21,14 @@ use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::served::v3electionpb::election_server::ElectionServer;
 use quorate_proto::served::v3lockpb::lock_server::LockServer;
 use quorate_proto::takeover::takeover_server::TakeoverServer;
+use quorate_proto::tenants::tenants_server::TenantsServer;
 use quorate_telemetry::metrics::Metrics;
 use quorate_telemetry::traces::{RpcSpan, Traces};
 use tonic::Status;
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
-use super::hook::Hooked;
+use super::hook::{Hooked, open};
 use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
@@ -68,6 +69,7 @@ pub struct Services {
     health: HealthServer<health::Service>,
     insight: InsightServer<Hooked<insight::Service>>,
     policy: PolicyServer<Hooked<policy::Service>>,
+    tenants: TenantsServer<Hooked<policy::Service>>,
     takeover: TakeoverServer<Hooked<takeover::Service>>,
     /// Router for all requests that aren't gRPC. `None` if there are separate listeners for HTTP.
     http: Option<Router>,
@@ -114,6 +116,7 @@ pub fn services(deps: Dependencies) -> Services {
         health: bounded!(HealthServer, health::Service::new(serving)),
         insight: hooked!(InsightServer, insight::Service::new(member.clone())),
         policy: hooked!(PolicyServer, policy::Service::new(member.clone())),
+        tenants: hooked!(TenantsServer, policy::Service::new(member.clone())),
         takeover: hooked!(TakeoverServer, takeover::Service::new(member.clone())),
         member,
         http: None,
@@ -154,7 +157,8 @@ impl Services {
         let context = span.as_ref().map(RpcSpan::context);
         let tracker = RpcTracker::start(&self.metrics, rpc, span);
         let admitted = check_timeout(request.headers())
-            .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));
+            .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)))
+            .and_then(|()| open::admit_request(&self.member, &request));
         if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
             tracker.finish(refused.code());
             return Box::pin(std::future::ready(Ok(refused.into_http())));
@@ -174,6 +178,7 @@ impl Services {
             Some("grpc.health.v1.Health") => self.health.clone().call(request),
             Some("quorate.insight.Insight") => self.insight.clone().call(request),
             Some("quorate.policy.Policy") => self.policy.clone().call(request),
+            Some("quorate.tenants.Tenants") => self.tenants.clone().call(request),
             Some("quorate.takeover.Takeover") => self.takeover.clone().call(request),
             _ => {
                 let refused = Status::unimplemented(format!("unknown service {}", service.unwrap_or_default()));

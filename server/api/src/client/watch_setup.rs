@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_activity::{Access, Call, KeyRange, Kind, top};
+use quorate_activity::{Access, Call, KeyRange, Kind};
 use quorate_config::Config;
 use quorate_store::auth;
 use quorate_store::watch::Range;
@@ -11,17 +11,17 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::auth::Credentials;
-use super::hook::PendingCall;
+use super::hook::{PendingCall, open};
 use super::member::Member;
-use super::watch::{Authorizer, Options, Service, StreamContext};
+use super::watch::{Admitted, Authorizer, Options, Service, StreamContext};
 use crate::status;
 
-/// Checks read permission on a watcher's key range, and records its creation.
+/// Checks read permission on a watcher's key range and its user's limit, and records its creation.
 struct ReadAuthorizer(Member);
 
 #[tonic::async_trait]
 impl Authorizer for ReadAuthorizer {
-    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<top::Watcher, Status> {
+    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<Admitted, Status> {
         let credentials = Credentials::from_parts(&caller.metadata, &caller.extensions);
         let range = KeyRange {
             access: Access::Read,
@@ -39,10 +39,14 @@ impl Authorizer for ReadAuthorizer {
             Ok(())
         };
         let result = self.0.authorize(&credentials, authorize).await.and_then(|permit| permit.confirm(&self.0));
-        call.observe(result.as_ref());
-        result?;
-        let client = caller.client.get_or_init(|| Arc::new(self.0.client(&credentials)));
-        Ok(self.0.hook().top.watcher(client, &range))
+        let result = result.and_then(|()| {
+            let client = caller.client.get_or_init(|| Arc::new(self.0.client(&credentials)));
+            let permit = open::admit_watcher(&self.0, client, &credentials.remote)?;
+            let is_root = self.0.store().auth().is_root(client.name());
+            Ok(Admitted { top: self.0.hook().top.watcher(client, &range), permit, is_root })
+        });
+        call.observe(result.as_ref().map(|_| &()));
+        result
     }
 
     fn version(&self) -> u64 {

@@ -31,6 +31,7 @@ use super::objects::Chunks;
 use super::responses;
 use super::service::Gateway;
 use crate::admin;
+use crate::listener::Remote;
 
 /// Name of the cookie that contains the token.
 const TOKEN_COOKIE: &str = "token";
@@ -82,7 +83,10 @@ pub fn accept(gateway: Gateway, mut request: Request) -> Response {
     let (request, _) = request.into_parts();
     let tasks = gateway.upgraded().clone();
     tasks.spawn(async move {
-        if let Err(error) = serve(gateway, upgrade, &request).await {
+        let abort =
+            request.extensions.get::<Remote>().and_then(|remote| Some(remote.connection.as_ref()?.abort.clone()));
+        if let Some(Err(error)) = abort.unwrap_or_default().run_until_cancelled(serve(gateway, upgrade, &request)).await
+        {
             tracing::debug!(error = &error as &dyn std::error::Error, "a WebSocket ended with an error");
         }
     });

@@ -3,7 +3,7 @@
 //! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes
 //! connections without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early
 //! response. [`authority`] accepts the invalid `:authority` of old gRPC clients. [`divert`] sends clients to other
-//! members.
+//! members. [`slot`] limits the connections.
 
 pub(crate) mod authority;
 pub(crate) mod divert;
@@ -11,6 +11,7 @@ pub(crate) mod drain;
 pub(crate) mod first_request;
 pub(crate) mod linger;
 pub(crate) mod san;
+pub(crate) mod slot;
 pub(crate) mod socket;
 pub(crate) mod tls;
 
@@ -28,12 +29,15 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use linger::Lingering;
+use quorate_activity::open::Connection;
 use quorate_config::Url;
 use quorate_telemetry::throttle::Throttle;
 use quorate_telemetry::traffic::{Meter, Metered};
+use slot::Slot;
+pub use slot::Spare;
 use socket::{Incoming, Io, Socket, is_tls};
 pub use tls::{Endpoint, ListenerTls};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -92,6 +96,7 @@ pub struct Remote {
     pub address: Option<SocketAddr>,
     /// The CN of the client certificate.
     pub certificate: Option<Arc<str>>,
+    pub connection: Option<Arc<Connection>>,
 }
 
 pub(crate) type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -112,6 +117,7 @@ pub struct Listener {
     /// Whether clients may also connect in plain text. True if the address is configured with both schemes.
     allow_plaintext: bool,
     diverts: watch::Receiver<bool>,
+    spare: Option<Spare>,
     options: Options,
 }
 
@@ -137,7 +143,7 @@ impl Listener {
             };
             let socket = Socket::bind(url, options.reuse_port).await?;
             let (_, diverts) = watch::channel(false);
-            listeners.push(Self { socket, tls, allow_plaintext, diverts, options: options.clone() });
+            listeners.push(Self { socket, tls, allow_plaintext, diverts, spare: None, options: options.clone() });
         }
         Ok(listeners)
     }
@@ -145,6 +151,10 @@ impl Listener {
     /// Makes [`Listener::serve`] send gRPC clients to other members while `diverts` is true.
     pub fn divert_while(self, diverts: watch::Receiver<bool>) -> Self {
         Self { diverts, ..self }
+    }
+
+    pub fn with_spare(self, spare: Spare) -> Self {
+        Self { spare: Some(spare), ..self }
     }
 
     /// Accepts connections until `stop` is cancelled. Open connections may then finish their requests, but are closed
@@ -199,8 +209,8 @@ impl Listener {
         let (open, warning) = (OpenConnections::default(), Throttle::default());
         let mut go_away = stop.child_token();
         loop {
-            let permit = stop.run_until_cancelled(connections.clone().acquire_owned());
-            let Some(Ok(permit)) = permit.await else { break };
+            let slot = stop.run_until_cancelled(Slot::acquire(&connections, self.spare.as_ref()));
+            let Some(Some(slot)) = slot.await else { break };
             let (stream, remote) = tokio::select! {
                 accepted = self.socket.accept() => match accepted {
                     Ok(accepted) => accepted,
@@ -220,16 +230,17 @@ impl Listener {
                 }
                 () = stop.cancelled() => break,
             };
-            let server = Server::new(self.options.clone(), service.clone(), meter(), remote, go_away.clone());
-            self.spawn_connection(stream, Server { diverts: *diverts.borrow(), ..server }, permit, &open);
+            let server = Server::new(self.options.clone(), service.clone(), meter(), remote, go_away.child_token());
+            self.spawn_connection(stream, Server { diverts: *diverts.borrow(), ..server }, slot, &open);
         }
         open
     }
 
-    fn spawn_connection(&self, stream: Incoming, server: Server, permit: OwnedSemaphorePermit, open: &OpenConnections) {
+    fn spawn_connection(&self, stream: Incoming, server: Server, slot: Slot, open: &OpenConnections) {
         let (tls, allow_plaintext, abort) = (self.tls.clone(), self.allow_plaintext, open.abort.clone());
         open.tasks.spawn(async move {
-            let connection = async {
+            let connection = server.connection.clone();
+            let served = async {
                 match (stream, tls) {
                     (Incoming::Tcp(stream), Some(_)) if allow_plaintext && !is_tls(&stream).await => {
                         server.serve(Box::new(stream), Extensions::new()).await;
@@ -243,10 +254,11 @@ impl Listener {
                 }
             };
             tokio::select! {
-                () = connection => {}
+                () = served => {}
+                () = slot.hold(&connection) => {}
+                () = connection.abort.cancelled() => {}
                 () = abort.cancelled() => {}
             }
-            drop(permit);
         });
     }
 }
@@ -294,7 +306,7 @@ struct Server {
     meter: Arc<dyn Meter>,
     remote: Option<SocketAddr>,
     diverts: bool,
-    stop: CancellationToken,
+    connection: Arc<Connection>,
 }
 
 impl Server {
@@ -311,7 +323,7 @@ impl Server {
             service: Box::new(move |request| service(request, &meter)),
             remote,
             diverts: false,
-            stop,
+            connection: Arc::new(Connection::new(stop)),
         }
     }
 
@@ -319,10 +331,10 @@ impl Server {
         Box::pin(self.serve(stream, Extensions::new()))
     }
 
-    /// Serves the connection until it ends. Each request gets the extensions. After `stop` is cancelled, running
-    /// requests may finish.
+    /// Serves the connection until it ends. Each request gets the extensions.
     async fn serve(self, mut stream: Box<dyn Io>, mut extensions: Extensions) {
-        let Self { options, service, meter, remote, diverts, stop } = self;
+        let Self { options, service, meter, remote, diverts, connection } = self;
+        let stop = connection.drain.clone();
         if diverts {
             let Some(requested) = divert::wait_for_request(stream, &stop).await else {
                 return;
@@ -331,7 +343,7 @@ impl Server {
         }
         let certificate = extensions.get::<tls::CommonName>().map(|name| name.0.clone());
         let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
-        extensions.insert(Remote { address, certificate });
+        extensions.insert(Remote { address, certificate, connection: Some(connection) });
         let mut builder = auto::Builder::new(TokioExecutor::new());
         // Write header names in Go's title case, because scripts match on them.
         builder

@@ -15,13 +15,14 @@ use quorate_member::process_id::{self, ProcessId};
 use quorate_proto::insight::insight_server::InsightServer;
 use quorate_proto::peer::peer_server::PeerServer;
 use quorate_proto::peer::presence_server::PresenceServer;
+use quorate_proto::tenants::tenants_server::TenantsServer;
 use quorate_telemetry::traffic::Totals;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower::Service as _;
 
 use super::{Connection, Service, downgrade, hash, members, upgrade};
-use crate::client::{Member, insight};
+use crate::client::{Member, insight, policy};
 use crate::{admin, listener};
 
 pub const MAX_CONCURRENT_STREAMS: u32 = 10_000;
@@ -33,6 +34,7 @@ pub struct Services {
     peer: PeerServer<Service>,
     presence: PresenceServer<Service>,
     insight: InsightServer<insight::PeerService>,
+    tenants: TenantsServer<policy::PeerService>,
     http: Router,
 }
 
@@ -44,9 +46,10 @@ pub fn services(service: Service, member: Member, version: Router) -> Services {
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let insight = InsightServer::new(insight::PeerService::new(member.clone()));
+    let tenants = TenantsServer::new(policy::PeerService(member.clone()));
     let http = members::routes(member.clone()).merge(hash::routes(member.clone()));
     let http = http.merge(downgrade::routes(member)).merge(version).merge(process_route(service.raft.process_id()));
-    Services { service, peer, presence, insight, http: http.fallback(admin::not_found) }
+    Services { service, peer, presence, insight, tenants, http: http.fallback(admin::not_found) }
 }
 
 /// Returns the route that serves this process's [`ProcessId`], so that peers can tell which process listens on a peer
@@ -82,15 +85,17 @@ impl Services {
         request: Request<Incoming>,
         connection: &Connection,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        let is_tenants = request.uri().path().starts_with("/quorate.tenants.Tenants/");
         if request.uri().path().starts_with("/quorate.peer.Peer/") {
             connection.identify_peer(request.headers(), &self.service.raft);
             self.peer.clone().call(request)
         } else if request.uri().path().starts_with("/quorate.peer.Presence/") {
             connection.identify_peer(request.headers(), &self.service.raft);
             self.presence.clone().call(request)
-        } else if request.uri().path().starts_with("/quorate.insight.Insight/") {
+        } else if is_tenants || request.uri().path().starts_with("/quorate.insight.Insight/") {
             connection.identify_peer(request.headers(), &self.service.raft);
             match self.service.admit(&MetadataMap::from_headers(request.headers().clone())) {
+                Ok(_) if is_tenants => self.tenants.clone().call(request),
                 Ok(_) => self.insight.clone().call(request),
                 Err(refused) => Box::pin(std::future::ready(Ok(refused.into_http()))),
             }

@@ -10,10 +10,10 @@ use quorate_format::position::Position;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_proto::peer::{HashKvRequest, HashKvResponse};
-use quorate_proto::policy;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::apply;
 use quorate_store::auth::{Caller, ROOT};
+use quorate_store::policy::{Format, Update};
 use quorate_telemetry::traces;
 use tokio::sync::{SetOnce, watch};
 use tonic::transport::Channel;
@@ -136,9 +136,15 @@ impl Handle {
         request
     }
 
-    /// Proposes a policy update. Members that can't apply it exit, so check [`Handle::supports_policy`] first.
-    pub async fn update_policy(&self, caller: Caller, changes: Vec<policy::Change>) -> Result<(), Error> {
-        self.0.proposals.update_policy(caller, changes).await
+    /// Proposes a policy update, as the leader of `term` if that is given. Members that can't apply it exit, so check
+    /// [`Handle::policy_format`] first.
+    pub async fn update_policy(&self, caller: Caller, update: Update, term: Option<u64>) -> Result<(), Error> {
+        self.0.proposals.update_policy(caller, update, term).await
+    }
+
+    /// Proposes a request that no quota refuses. It needs [`Format::V2`].
+    pub async fn propose_exempt(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
+        self.0.proposals.submit_exempt(request).await
     }
 
     /// Returns a new ID for a proposal.
@@ -355,9 +361,9 @@ impl Handle {
         self.0.local.transport.hash_kv(target, request).await
     }
 
-    /// Returns whether another member can apply policy entries. `None` if it is unreachable.
-    pub async fn supports_policy(&self, target: u64) -> Option<bool> {
-        probe::supports_policy(&self.0.local.transport, target).await
+    /// Returns the latest policy format that another member can apply. `None` if it is unreachable.
+    pub async fn policy_format(&self, target: u64) -> Option<Format> {
+        probe::policy_format(&self.0.local.transport, target).await
     }
 
     /// Returns the number of proposals in flight.

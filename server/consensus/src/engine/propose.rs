@@ -8,11 +8,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_proto::policy;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::auth::Caller;
 use quorate_store::operation::Operation;
-use quorate_store::policy::Update;
+use quorate_store::policy::{EXEMPT_PREFIX, Update};
 use quorate_store::{RequestError, apply};
 
 use super::Engines;
@@ -98,16 +97,27 @@ impl Proposals {
         self.await_decision(id, operation, pin!(self.engines.current().propose_in_term(term, id, data))).await
     }
 
-    pub async fn update_policy(&self, caller: Caller, changes: Vec<policy::Change>) -> Result<(), Error> {
+    pub async fn submit_exempt(&self, mut request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
+        let EncodedRequest { id, operation, data } = self.prepare(&mut request)?;
+        self.await_decision(id, operation, pin!(self.submit_encoded(id, [EXEMPT_PREFIX, &data].concat().into()))).await
+    }
+
+    pub async fn update_policy(&self, caller: Caller, update: Update, term: Option<u64>) -> Result<(), Error> {
         if !self.engines.current().capabilities().policy {
             return Err(RequestError::NotSupported("a policy in a mixed cluster").into());
         }
         let id = self.request_ids.next();
         let header = Some(pb::RequestHeader { id, username: caller.name, auth_revision: caller.revision });
-        let data = Update { header, changes }.to_entry();
+        let data = Update { header, ..update }.to_entry();
         // Exempt from backpressure, because the update may be what ends the overload.
         self.check_size(data.len())?;
-        self.await_decision(id, Operation::PolicyUpdate, pin!(self.submit_encoded(id, data))).await.map(drop)
+        let decision = async {
+            match term {
+                Some(term) => self.engines.current().propose_in_term(term, id, data).await,
+                None => self.submit_encoded(id, data).await,
+            }
+        };
+        self.await_decision(id, Operation::PolicyUpdate, pin!(decision)).await.map(drop)
     }
 
     fn check_size(&self, size: usize) -> Result<(), Error> {

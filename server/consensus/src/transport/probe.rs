@@ -8,6 +8,7 @@ use quorate_member::identity::Identity;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::presence_client::PresenceClient;
 use quorate_proto::peer::{ProbeRequest, ProbeResponse, VoteRequest};
+use quorate_store::policy::Format;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::Wal;
 use tokio::time::timeout;
@@ -19,7 +20,7 @@ use crate::headers::{REMOVED_HEADER, parse_header};
 use crate::observer::NoopObserver;
 use crate::timing::Timing;
 
-/// Set on the probe response of a member that can apply policy entries.
+/// The latest policy format that the responding member can apply.
 const POLICY_HEADER: &str = "x-quorate-policy";
 
 /// Lists the peers that the responding member is in contact with.
@@ -35,7 +36,7 @@ const ELECTED_HEADER: &str = "x-quorate-elected";
 /// Returns this member's response to a probe.
 pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     let mut response = Response::new(ProbeResponse {});
-    response.metadata_mut().insert(POLICY_HEADER, 1_u32.into());
+    response.metadata_mut().insert(POLICY_HEADER, (Format::V2 as u32).into());
     for peer in transport.activity_log().active_peers() {
         response.metadata_mut().append(ACTIVE_PEER_HEADER, peer.into());
     }
@@ -91,13 +92,17 @@ async fn request_probe(
     timeout(transport.timing().fetch, client.probe(transport.request(target, ProbeRequest {}))).await.ok()
 }
 
-/// Returns whether another member can apply policy entries. `None` if it is unreachable.
-pub async fn supports_policy(transport: &Transport, target: u64) -> Option<bool> {
+/// Returns the latest policy format that another member can apply. `None` if it is unreachable.
+pub async fn policy_format(transport: &Transport, target: u64) -> Option<Format> {
     match request_probe(transport, target, Traffic::Heartbeat).await? {
-        Ok(response) => Some(response.metadata().contains_key(POLICY_HEADER)),
+        Ok(response) => Some(match response.metadata().get(POLICY_HEADER) {
+            None => Format::Empty,
+            Some(format) if format == "1" => Format::V1,
+            Some(_) => Format::V2,
+        }),
         // A broken connection can be `Internal` too.
         Err(status) if std::error::Error::source(&status).is_some() => None,
-        Err(status) => lacks_probe(&status).then_some(false),
+        Err(status) => lacks_probe(&status).then_some(Format::Empty),
     }
 }
 

@@ -15,6 +15,7 @@ use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
+use quorate_proto::tenants::tenants_server::TenantsServer;
 use tonic::body::Body;
 use tower::Service;
 
@@ -28,12 +29,19 @@ pub struct Dispatcher {
     /// If `None`, KV calls are forwarded without decoding them.
     pub kv: Option<KvServer<kv::Service>>,
     /// Present if the proxy has a namespace.
-    pub namespaced: Option<(InsightServer<insight::Service>, PolicyServer<policy::Service>)>,
+    pub namespaced: Option<Namespaced>,
     pub watch: WatchServer<watch::Service>,
     pub lease: LeaseServer<lease::Service>,
     pub cluster: ClusterServer<cluster::Service>,
     pub http: Router,
     pub log_calls: bool,
+}
+
+#[derive(Clone)]
+pub struct Namespaced {
+    pub insight: InsightServer<insight::Service>,
+    pub policy: PolicyServer<policy::Service>,
+    pub tenants: TenantsServer<policy::Service>,
 }
 
 type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -50,8 +58,9 @@ impl Dispatcher {
         let service = path.strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
         match (service, &self.kv, &self.namespaced) {
             (Some("etcdserverpb.KV"), Some(kv), _) => kv.clone().call(request),
-            (Some("quorate.insight.Insight"), _, Some((insight, _))) => insight.clone().call(request),
-            (Some("quorate.policy.Policy"), _, Some((_, policy))) => policy.clone().call(request),
+            (Some("quorate.insight.Insight"), _, Some(namespaced)) => namespaced.insight.clone().call(request),
+            (Some("quorate.policy.Policy"), _, Some(namespaced)) => namespaced.policy.clone().call(request),
+            (Some("quorate.tenants.Tenants"), _, Some(namespaced)) => namespaced.tenants.clone().call(request),
             (Some("etcdserverpb.Watch"), ..) => self.watch.clone().call(request),
             (Some("etcdserverpb.Lease"), ..) => self.lease.clone().call(request),
             (Some("etcdserverpb.Cluster"), ..) => self.cluster.clone().call(request),

@@ -188,7 +188,8 @@ impl Lease for Service {
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<ResponseStream>, Status> {
-        let token = request.metadata().get("token").and_then(|token| token.to_str().ok()).map(str::to_owned);
+        let token = ["token", "authorization"].into_iter().find_map(|name| request.metadata().get(name));
+        let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
         let service = self.clone();
         let renew = move |keepalive: Result<pb::LeaseKeepAliveRequest, Status>| {
             let (service, token) = (service.clone(), token.clone());

@@ -12,6 +12,7 @@ use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
 use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
+use quorate_proto::tenants::tenants_server::TenantsServer;
 use quorate_telemetry::traffic::Totals;
 use quorate_tls::net::dial::Dialer;
 use quorate_tls::protocol::{Protocol, Version};
@@ -22,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use tonic::codec::CompressionEncoding;
 
 use super::cluster::{self, Advertised};
-use super::dispatch::Dispatcher;
+use super::dispatch::{Dispatcher, Namespaced};
 use super::upstream::{BadEndpoint, Settings, Upstream};
 use super::{Namespace, admin, insight, kv, lease, policy, watch};
 use crate::command::GrpcProxy;
@@ -107,8 +108,12 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<(), Error>
     });
     let namespaced = (!namespace.is_empty()).then(|| {
         let insight = InsightServer::new(insight::Service { upstream: upstream.clone(), namespace: namespace.clone() });
-        let policy = PolicyServer::new(policy::Service { upstream: upstream.clone(), namespace: namespace.clone() });
-        (insight.accept_compressed(CompressionEncoding::Gzip), policy.accept_compressed(CompressionEncoding::Gzip))
+        let policy = policy::Service { upstream: upstream.clone(), namespace: namespace.clone() };
+        Namespaced {
+            insight: insight.accept_compressed(CompressionEncoding::Gzip),
+            policy: PolicyServer::new(policy.clone()).accept_compressed(CompressionEncoding::Gzip),
+            tenants: TenantsServer::new(policy).accept_compressed(CompressionEncoding::Gzip),
+        }
     });
     let watch = watch::Service { hub, stop: stop.clone() };
     let dispatcher = Dispatcher {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_proto::policy::change::Change;
 use quorate_proto::policy::{self, Quota};
 use quorate_store::auth::Caller;
+use quorate_store::policy::Update;
 
 use crate::checks::history::History;
 use crate::cluster::Cluster;
@@ -82,5 +83,5 @@ impl Tenants {
 /// Returns whether the changes were acknowledged.
 pub async fn update_policy(Components { raft, .. }: Components, changes: Vec<Change>) -> bool {
     let changes = changes.into_iter().map(|change| policy::Change { change: Some(change) }).collect();
-    raft.update_policy(Caller::default(), changes).await.is_ok()
+    raft.update_policy(Caller::default(), Update { changes, ..Update::default() }, None).await.is_ok()
 }

@@ -15,7 +15,8 @@ use crate::state::State;
 
 #[allow(clippy::too_many_lines, reason = "one table of all kinds of requests")]
 pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRequest) -> Result<Response, Error> {
-    check(exec.state, exec.rules, &Caller::from_header(request.header.take()), &request)?;
+    let caller = Caller::from_header(request.header.take());
+    check(exec.state, exec.rules, &caller, &request)?;
     // This pattern has no `..`, so that a new kind of request in etcd's protocol causes a compile error here.
     let pb::InternalRaftRequest {
         header: _,
@@ -68,7 +69,7 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
         return compaction::compact(exec, &request).map(Response::Compaction);
     }
     if let Some(request) = lease_grant {
-        return lease::grant(exec, &request).map(Response::LeaseGrant);
+        return lease::grant(exec, &request, &caller.name).map(Response::LeaseGrant);
     }
     if let Some(request) = lease_revoke {
         return lease::revoke(exec, &request);

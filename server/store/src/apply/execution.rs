@@ -18,7 +18,6 @@ use crate::kv::{ReadSource, Selection};
 use crate::observer::OpCounts;
 use crate::options::Options;
 use crate::partial;
-use crate::policy::quotas::Exceeded;
 use crate::size::row_bytes;
 use crate::state::{State, meta};
 use crate::watch::{Event, Frame, Hub, Kind, WatchedEvents};
@@ -41,8 +40,8 @@ pub(super) struct Execution<'a> {
     pub(super) counts: OpCounts,
     /// Index and row checksum ([`checksums::hash_row`]) of each applied entry.
     pub(super) checksums: Vec<(u64, u64)>,
-    /// The quotas that have refused requests of this batch, for the log.
-    pub(super) exceeded: Vec<Exceeded>,
+    /// Whether the entry that is being applied is exempt from the quotas.
+    pub(super) is_exempt: bool,
     /// The first revision that this batch can write.
     first_revision: i64,
     revision_buffer_bytes: usize,
@@ -76,7 +75,7 @@ impl<'a> Execution<'a> {
             frames: Vec::new(),
             counts: OpCounts::default(),
             checksums: Vec::new(),
-            exceeded: Vec::new(),
+            is_exempt: false,
             revision_buffer_bytes: options.revision_buffer_bytes,
             hub,
             changes: Changes::default(),
@@ -230,7 +229,7 @@ impl<'a> Execution<'a> {
     /// Writes the membership row, which also depends on the policy.
     pub(super) fn write_membership(&mut self) {
         if let Some((position, data)) = &self.state.membership {
-            let row = meta::encode_membership(*position, data, !self.state.policy.is_empty());
+            let row = meta::encode_membership(*position, data, self.state.policy.format());
             self.write_meta(meta::MEMBERSHIP, Some(row));
         }
     }

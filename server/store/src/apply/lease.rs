@@ -3,17 +3,18 @@
 use quorate_machine::mark;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::{Response, execution::Execution, header};
+use super::{Response, execution::Execution, header, policy};
 use crate::{
     backend::Family,
     error::{Error, RequestError},
-    lease::{MAX_TTL_SECONDS, RevokedKeys, row_key},
+    lease::{LeaseRow, MAX_TTL_SECONDS, RevokedKeys, row_key},
 };
 
 /// Grants a lease. The member that proposed the request has already chosen the ID and enforced the minimum TTL.
 pub(super) fn grant(
     exec: &mut Execution<'_>,
     request: &pb::LeaseGrantRequest,
+    user: &str,
 ) -> Result<pb::LeaseGrantResponse, Error> {
     let &pb::LeaseGrantRequest { id, ttl } = request;
     if id == 0 {
@@ -26,7 +27,8 @@ pub(super) fn grant(
         return Err(RequestError::LeaseExists.into());
     }
     let ttl = ttl.max(1);
-    exec.state.leases.insert(id, ttl, 0);
+    let owner = policy::check_leases(exec, user)?.then(|| user.to_owned());
+    exec.state.leases.insert(LeaseRow { id, ttl, remaining_ttl: 0, owner });
     exec.counts.granted.push(ttl);
     write(exec, id, None);
     Ok(pb::LeaseGrantResponse { header: header(exec.revision()), id, ttl, ..Default::default() })
@@ -63,6 +65,12 @@ pub(super) fn checkpoint(
         }
     }
     pb::LeaseCheckpointResponse { header: header(exec.revision()) }
+}
+
+pub(super) fn remove_owner(exec: &mut Execution<'_>, id: i64) {
+    let old = exec.state.leases.row(id).map(|(_, row)| row.len());
+    exec.state.leases.remove_owner(id);
+    write(exec, id, old);
 }
 
 fn write(exec: &mut Execution<'_>, id: i64, old_bytes: Option<usize>) {

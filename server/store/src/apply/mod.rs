@@ -33,7 +33,7 @@ pub use writer::Writer;
 
 use super::error::RequestError;
 use super::lease::RevokedKeys;
-use super::policy::{FENCE, Update};
+use super::policy::{EXEMPT_PREFIX, Update, strip_fence};
 
 /// A committed log entry.
 #[derive(Debug, Clone)]
@@ -47,6 +47,8 @@ pub enum Payload {
     /// An entry without a request. Only its position is recorded.
     Blank,
     Request(Box<pb::InternalRaftRequest>),
+    /// A request that no quota refuses.
+    ExemptRequest(Box<pb::InternalRaftRequest>),
     Policy(Box<Update>),
     /// A membership change. It carries the complete new membership.
     Membership {
@@ -60,7 +62,10 @@ pub enum Payload {
 impl Payload {
     /// Decodes the data of a normal entry.
     pub fn decode(data: Bytes) -> Result<Self, DecodeError> {
-        Ok(match data.strip_prefix(FENCE) {
+        if let Some(request) = data.strip_prefix(EXEMPT_PREFIX) {
+            return Ok(Self::ExemptRequest(Box::new(pb::InternalRaftRequest::decode(request)?)));
+        }
+        Ok(match strip_fence(&data) {
             Some(update) => Self::Policy(Box::new(Update::decode(update)?)),
             None => Self::Request(Box::new(pb::InternalRaftRequest::decode(data)?)),
         })
@@ -69,7 +74,7 @@ impl Payload {
     /// Returns the ID by which the proposer awaits the outcome, or 0 if there is none.
     pub fn request_id(&self) -> u64 {
         let header = match self {
-            Self::Request(request) => request.header.as_ref(),
+            Self::Request(request) | Self::ExemptRequest(request) => request.header.as_ref(),
             Self::Policy(update) => update.header.as_ref(),
             Self::Blank | Self::Membership { .. } => None,
         };

@@ -83,14 +83,15 @@ impl Writer {
         for Entry { position, payload } in entries {
             execution.index = position.index;
             execution.is_awaited = self.shared.awaited.contains(payload.request_id());
+            execution.is_exempt = matches!(payload, Payload::ExemptRequest(_));
             outcomes.push(match payload {
                 Payload::Blank => Ok(Response::Empty),
-                Payload::Request(request) => {
+                Payload::Request(request) | Payload::ExemptRequest(request) => {
                     let (operation, started) = (Operation::from_request(&request), Instant::now());
                     let outcome = execute(&mut execution, operation, *request)?;
                     let (success, took) = (is_success(&outcome), started.elapsed());
                     self.shared.notify(|observer| observer.on_request(operation, success, took));
-                    if !success && !matches!(outcome, Err(RequestError::QuotaExceeded)) {
+                    if !success {
                         failed.push((outcomes.len(), operation, took));
                     }
                     outcome
@@ -115,7 +116,7 @@ impl Writer {
             execution.write_meta(meta::TERMS, Some(terms));
         }
         self.write_progress(&mut execution);
-        let Execution { batch, frames, counts, exceeded, .. } = execution;
+        let Execution { batch, frames, counts, .. } = execution;
         debug_assert!(
             frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
             "each new revision is published once and completely"
@@ -133,8 +134,7 @@ impl Writer {
             self.compactor.wake();
         }
         drop(guard);
-        log_failures(&failed, outcomes);
-        exceeded.into_iter().for_each(|exceeded| self.refusal_log.log(exceeded));
+        log_failures(&failed, outcomes, &mut self.refusal_log);
         Ok(())
     }
 
@@ -189,10 +189,14 @@ fn is_success(outcome: &Outcome) -> bool {
 
 /// Logs the rejected requests, which `failed` identifies by their index in `outcomes`. Logging can block, so the caller
 /// must not hold a lock.
-fn log_failures(failed: &[(usize, Operation, Duration)], outcomes: &[Outcome]) {
+fn log_failures(failed: &[(usize, Operation, Duration)], outcomes: &[Outcome], refusals: &mut RefusalLog) {
     for (index, operation, took) in failed {
-        if let Some(Err(error)) = outcomes.get(*index) {
-            tracing::warn!(?took, request = operation.name(), response = "", %error, "failed to apply request");
+        match &outcomes[*index] {
+            Ok(_) | Err(RequestError::TooManyLeases(_)) => {}
+            Err(RequestError::QuotaExceeded(refusal)) => refusals.log(refusal),
+            Err(error) => {
+                tracing::warn!(?took, request = operation.name(), response = "", %error, "failed to apply request");
+            }
         }
     }
 }

@@ -56,6 +56,11 @@ impl AuthStore {
         self.users.get(name)
     }
 
+    /// Returns whether a user or a certificate's CN is root or has its role, even if authentication is disabled.
+    pub fn is_root(&self, name: &str) -> bool {
+        name == ROOT || self.user(name).is_some_and(|user| user.roles.iter().any(|role| role == ROOT))
+    }
+
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name)
     }

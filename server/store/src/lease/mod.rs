@@ -7,7 +7,6 @@ use std::collections::{BTreeSet, HashMap, btree_set};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_proto::leasepb;
 
 pub use changes::LeaseChange;
 pub use revoked::RevokedKeys;
@@ -30,10 +29,27 @@ pub struct LeaseView {
     pub keys: Vec<Bytes>,
 }
 
+/// etcd's `leasepb.Lease`, with one more field.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct LeaseRow {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    #[prost(int64, tag = "3")]
+    pub remaining_ttl: i64,
+    /// The user against whose maximum the lease counts.
+    #[prost(string, optional, tag = "1000")]
+    pub owner: Option<String>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     by_id: HashMap<i64, Lease>,
     by_key: HashMap<Bytes, i64>,
+    /// Has only the leases with an owner.
+    owners: HashMap<i64, String>,
+    by_owner: HashMap<String, BTreeSet<i64>>,
     subscriber: changes::Subscriber,
 }
 
@@ -81,9 +97,28 @@ impl Leases {
     }
 
     /// Adds a new lease, or one that was read from disk.
-    pub(super) fn insert(&mut self, id: i64, ttl: i64, remaining_ttl: i64) {
+    pub(super) fn insert(&mut self, LeaseRow { id, ttl, remaining_ttl, owner }: LeaseRow) {
+        if let Some(owner) = owner {
+            self.by_owner.entry(owner.clone()).or_default().insert(id);
+            self.owners.insert(id, owner);
+        }
         self.by_id.insert(id, Lease { ttl, remaining_ttl, keys: BTreeSet::new() });
         self.subscriber.send(LeaseChange::Granted { id, ttl });
+    }
+
+    pub(super) fn count_of(&self, owner: &str) -> u64 {
+        self.by_owner.get(owner).map_or(0, |ids| ids.len() as u64)
+    }
+
+    pub(super) fn owned_by(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<i64> {
+        self.by_owner.iter().filter(|(owner, _)| is_wanted(owner)).flat_map(|(_, ids)| ids).copied().collect()
+    }
+
+    pub(super) fn remove_owner(&mut self, id: i64) {
+        let Some(owner) = self.owners.remove(&id) else { return };
+        if self.by_owner.get_mut(&owner).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+            self.by_owner.remove(&owner);
+        }
     }
 
     /// Records the remaining TTL of a lease. Returns `None` if the lease doesn't exist.
@@ -101,6 +136,7 @@ impl Leases {
     /// Removes a lease. Returns its keys, which the caller must delete.
     pub(super) fn remove(&mut self, id: i64) -> BTreeSet<Bytes> {
         let Some(lease) = self.by_id.remove(&id) else { return BTreeSet::new() };
+        self.remove_owner(id);
         self.subscriber.send(LeaseChange::Revoked { id });
         lease.keys
     }
@@ -140,7 +176,8 @@ impl Leases {
     /// Returns the key and the value of a lease's row.
     pub(super) fn row(&self, id: i64) -> Option<(Bytes, Bytes)> {
         let lease = self.by_id.get(&id)?;
-        let value = leasepb::Lease { id, ttl: lease.ttl, remaining_ttl: lease.remaining_ttl };
+        let owner = self.owners.get(&id).cloned();
+        let value = LeaseRow { id, ttl: lease.ttl, remaining_ttl: lease.remaining_ttl, owner };
         Some((row_key(id), value.encode_to_vec().into()))
     }
 }

@@ -9,18 +9,24 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use quorate_machine::mark;
-use quorate_proto::policy::{Quota, QuotaStatus};
+use quorate_policy::{Kind, Maxima, Maximum, Refusal, Rule, v1};
+use quorate_proto::policy::QuotaStatus;
 use quorate_proto::served::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
 use super::Policy;
 use crate::kv::index::{Index, KeyRange, Order, Usage};
+
+/// What a version adds to the database's size beyond its key and value: its row's overhead and key, its revisions and
+/// its lease ID. This is an upper bound below revision 2^42.
+const VERSION_OVERHEAD_BYTES: u64 = 75;
 
 /// The quotas, sorted by prefix.
 #[derive(Default)]
 pub(crate) struct Quotas(Vec<Tracked>);
 
 struct Tracked {
-    quota: Quota,
+    prefix: Bytes,
+    maxima: Maxima,
     usage: Usage,
     /// Position of the innermost quota that encloses this one.
     parent: Option<usize>,
@@ -33,27 +39,17 @@ pub(crate) enum Write<'a> {
     Delete(&'a DeleteRangeRequest),
 }
 
-/// The maximum that a request would exceed.
-pub(crate) struct Exceeded {
-    pub prefix: Bytes,
-    /// The name of the maximum, as in the flags of `etcdctl quota set`.
-    pub name: &'static str,
-    pub maximum: u64,
-    /// The usage that the request would result in.
-    pub needed: u64,
-}
-
 impl Quotas {
     /// Returns the quotas of `policy`. Scans only the prefixes that had no quota.
     pub fn updated(&self, policy: &Policy, index: &Index, compacted: i64) -> Self {
         let mut updated = Self::default();
-        for (prefix, quota) in &policy.quotas {
-            let usage = match self.0.binary_search_by_key(&prefix, |tracked| &tracked.quota.prefix) {
+        for (prefix, &maxima) in policy.rules(Kind::Quota) {
+            let usage = match self.0.binary_search_by_key(&prefix, |tracked| &tracked.prefix) {
                 Ok(at) => self.0[at].usage,
                 Err(_) => index.usage(&KeyRange::with_prefix(prefix), compacted),
             };
             let parent = updated.innermost(prefix);
-            updated.0.push(Tracked { quota: quota.clone(), usage, parent });
+            updated.0.push(Tracked { prefix: prefix.clone(), maxima, usage, parent });
         }
         updated
     }
@@ -63,8 +59,8 @@ impl Quotas {
     }
 
     pub fn statuses(&self) -> Vec<QuotaStatus> {
-        let status = |Tracked { quota, usage, .. }: &Tracked| QuotaStatus {
-            quota: Some(quota.clone()),
+        let status = |Tracked { prefix, maxima, usage, .. }: &Tracked| QuotaStatus {
+            quota: Some(v1::quota(prefix, *maxima)),
             keys: usage.keys,
             bytes: usage.live_bytes,
             history_bytes: usage.history_bytes,
@@ -72,8 +68,18 @@ impl Quotas {
         self.0.iter().map(status).collect()
     }
 
+    pub fn rules(&self) -> Vec<Rule> {
+        let rule = |Tracked { prefix, maxima, usage, .. }: &Tracked| Rule {
+            kind: Kind::Quota.into(),
+            subject: prefix.clone(),
+            maxima: maxima.by_name(),
+            usage: Maxima::from_iter(figures(*usage)).by_name(),
+        };
+        self.0.iter().map(rule).collect()
+    }
+
     /// Checks the net effect of a request's writes on the quotas under which it puts a key.
-    pub fn check(&self, index: &Index, writes: &[Write<'_>]) -> Result<(), Exceeded> {
+    pub fn check(&self, index: &Index, writes: &[Write<'_>]) -> Result<(), Refusal> {
         let mut trial =
             Trial { quotas: self, index, usages: BTreeMap::new(), put_keys: BTreeSet::new(), values: BTreeMap::new() };
         for write in writes {
@@ -102,7 +108,7 @@ impl Quotas {
     /// Releases the history that a compaction has made unreachable.
     pub fn compact(&mut self, index: &Index, compacted: i64) {
         for tracked in self.0.iter_mut().filter(|tracked| tracked.usage.history_bytes > 0) {
-            let recount = index.usage(&KeyRange::with_prefix(&tracked.quota.prefix), compacted);
+            let recount = index.usage(&KeyRange::with_prefix(&tracked.prefix), compacted);
             debug_assert_eq!((recount.keys, recount.live_bytes), (tracked.usage.keys, tracked.usage.live_bytes));
             tracked.usage = recount;
         }
@@ -115,8 +121,8 @@ impl Quotas {
 
     fn innermost(&self, key: &[u8]) -> Option<usize> {
         // Whatever sorts between a prefix of `key` and `key` has that prefix too.
-        let preceding = self.0.partition_point(|tracked| &tracked.quota.prefix[..] <= key).checked_sub(1);
-        self.with_parents(preceding).find(|at| key.starts_with(&self.0[*at].quota.prefix))
+        let preceding = self.0.partition_point(|tracked| &tracked.prefix[..] <= key).checked_sub(1);
+        self.with_parents(preceding).find(|at| key.starts_with(&self.0[*at].prefix))
     }
 
     fn with_parents(&self, first: Option<usize>) -> impl Iterator<Item = usize> {
@@ -125,21 +131,26 @@ impl Quotas {
 }
 
 impl Tracked {
-    fn check(&self, after: Usage) -> Result<(), Exceeded> {
-        let Quota { ref prefix, max_keys, max_bytes, max_history_bytes } = self.quota;
-        for (name, maximum, needed, grows) in [
-            ("max-keys", max_keys, after.keys, after.keys > self.usage.keys),
-            ("max-bytes", max_bytes, after.live_bytes, after.live_bytes > self.usage.live_bytes),
-            // Even a new key counts as growth, because the delete that turns it into history is never refused.
-            ("max-history-bytes", max_history_bytes, after.history_bytes, true),
-        ] {
-            if let Some(maximum) = maximum.filter(|maximum| grows && needed > *maximum) {
+    fn check(&self, after: Usage) -> Result<(), Refusal> {
+        for ((maximum, before), (_, needed)) in figures(self.usage).into_iter().zip(figures(after)) {
+            // Even a new key grows the history, because the delete that turns it into history is never refused.
+            let grows = needed > before || maximum == Maximum::HistoryBytes;
+            if let Some(value) = self.maxima[maximum].filter(|value| grows && needed > *value) {
                 mark!("store: quota refuses a write");
-                return Err(Exceeded { prefix: prefix.clone(), name, maximum, needed });
+                return Err(Refusal { subject: self.prefix.clone(), maximum, value, needed });
             }
         }
         Ok(())
     }
+}
+
+fn figures(usage: Usage) -> [(Maximum, u64); 4] {
+    [
+        (Maximum::Keys, usage.keys),
+        (Maximum::Bytes, usage.live_bytes),
+        (Maximum::HistoryBytes, usage.history_bytes),
+        (Maximum::DbBytes, usage.total_bytes() + usage.versions * VERSION_OVERHEAD_BYTES),
+    ]
 }
 
 /// A dry run of one request. It visits each key once, however many of the deletes cover it.
@@ -209,6 +220,7 @@ impl<'a> Trial<'a> {
 /// Counts a write that changes the size of a key's value from `old` to `new`. `None` means that the key doesn't exist.
 fn count(usage: &mut Usage, key: &[u8], old: Option<u64>, new: Option<u64>) {
     let key_bytes = key.len() as u64;
+    usage.versions += u64::from(old.or(new).is_some());
     if let Some(old) = old {
         let tombstone_bytes = if new.is_none() { key_bytes } else { 0 };
         usage.keys -= 1;

@@ -1,11 +1,10 @@
-//! Logs which quota has refused a write. The client's error can't say, because clients match on etcd's message.
+//! Logs which quota has refused a write. Most clients show only etcd's message.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-
-use super::quotas::Exceeded;
+use quorate_policy::Refusal;
 
 /// Each prefix is logged once per window, so that a flood under one prefix hides no other.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -17,9 +16,9 @@ pub(crate) struct RefusalLog {
 }
 
 impl RefusalLog {
-    pub fn log(&mut self, Exceeded { prefix, name, maximum, needed }: Exceeded) {
-        if self.admits(&prefix, Instant::now()) {
-            let prefix = prefix.escape_ascii();
+    pub fn log(&mut self, Refusal { subject, maximum, value, needed }: &Refusal) {
+        if self.admits(subject, Instant::now()) {
+            let (prefix, name, maximum) = (subject.escape_ascii(), maximum.name(), value);
             tracing::warn!(%prefix, exceeded = name, maximum, needed, "prefix quota exceeded; see `etcdctl quota list`");
         }
     }

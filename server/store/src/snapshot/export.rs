@@ -5,6 +5,7 @@ use prost::Message;
 use quorate_format::position::Position;
 use quorate_proto::membershippb::Attributes;
 
+use crate::policy::{Format, Policy, fence};
 use crate::{
     Store,
     backend::{Family, View, try_scan},
@@ -150,7 +151,10 @@ impl ExportView<'_> {
             row(Bucket::Cluster, b"downgrade", json.to_string().as_bytes())?;
         }
         if let Some(policy) = get_meta(meta::POLICY)? {
-            row(Bucket::Cluster, POLICY_KEY, &policy)?;
+            // Release 0.1.2 would restore a later format without its fence, and ignore some of its rules.
+            let format = Policy::decode(&policy).map_err(|_| meta::corrupt(meta::POLICY))?.format();
+            let fence = if format > Format::V1 { fence(format) } else { &[] };
+            row(Bucket::Cluster, POLICY_KEY, &[fence, &policy].concat())?;
         }
         copy(snapshot, Family::Key, Bucket::Key, &mut row)?;
         copy(snapshot, Family::Lease, Bucket::Lease, &mut row)?;

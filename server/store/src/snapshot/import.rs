@@ -19,7 +19,7 @@ use crate::{
     error::Error,
     kv::row::{KeyValueRef, RowKey},
     options::Options,
-    policy::Policy,
+    policy::{Format, Policy, strip_fence},
     state::meta,
 };
 
@@ -33,7 +33,7 @@ pub struct Import {
     batch: Batch,
     batch_bytes: usize,
     newest: i64,
-    has_policy: bool,
+    policy: Format,
     metadata: ImportMeta,
 }
 
@@ -84,7 +84,7 @@ pub fn import(dir: &Path, options: &Options) -> Result<Import, Error> {
         batch: Batch::default(),
         batch_bytes: 0,
         newest: 1,
-        has_policy: false,
+        policy: Format::Empty,
         // etcd 3.4 doesn't store the term.
         metadata: ImportMeta { applied: Position::new(1, 0), ..ImportMeta::default() },
     })
@@ -126,7 +126,7 @@ impl Import {
 
     /// Sets the membership as of the last applied entry, in `raft`'s encoding. Must be called after the last row.
     pub fn set_membership(&mut self, membership: &[u8]) {
-        self.put_meta(meta::MEMBERSHIP, meta::encode_membership(self.metadata.applied, membership, self.has_policy));
+        self.put_meta(meta::MEMBERSHIP, meta::encode_membership(self.metadata.applied, membership, self.policy));
     }
 
     /// Completes the import and makes the store durable.
@@ -157,7 +157,8 @@ impl Import {
         match key {
             b"clusterVersion" => self.put_meta(meta::CLUSTER_VERSION, Bytes::copy_from_slice(value)),
             POLICY_KEY => {
-                self.has_policy = !Policy::decode(value).map_err(|_| corrupt_row(key))?.is_empty();
+                let value = strip_fence(value).unwrap_or(value);
+                self.policy = Policy::decode(value).map_err(|_| corrupt_row(key))?.format();
                 self.put_meta(meta::POLICY, Bytes::copy_from_slice(value));
             }
             b"downgrade" => {

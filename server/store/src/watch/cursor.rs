@@ -49,6 +49,8 @@ pub struct Cursor {
     /// Memory of the last response. The next call of [`Cursor::advance`] frees it.
     pub(super) reservation: Option<Reservation>,
     pub(super) copies: usize,
+    /// Root may exceed the member's maximum of watchers by a tenth.
+    pub is_root: bool,
 }
 
 /// The result of adding a watcher. It has no events up to `revision`, so its client may resume after that. Without a
@@ -95,6 +97,7 @@ impl Cursor {
             last_large_revision: 0,
             reservation: None,
             copies: 1,
+            is_root: false,
         }
     }
 
@@ -267,7 +270,8 @@ impl Cursor {
             return Err(CreateError::StreamFull { limit: options.max_watchers_per_stream });
         }
         let watchers = &self.hub.counters().watchers;
-        if watchers.fetch_add(1, Ordering::Relaxed) >= options.max_watchers as i64 {
+        let reserve = if self.is_root { options.max_watchers.div_ceil(10) } else { 0 };
+        if watchers.fetch_add(1, Ordering::Relaxed) >= (options.max_watchers + reserve) as i64 {
             watchers.fetch_sub(1, Ordering::Relaxed);
             return Err(CreateError::MemberFull { limit: options.max_watchers });
         }

@@ -2,13 +2,16 @@
 
 use proptest::prelude::*;
 use prost::Message;
+use quorate_policy::Maximum;
 use quorate_proto::policy::{self, Quota, change::Change};
 use quorate_store::backend::{Family, View};
 use quorate_store::policy::Update;
 
 use super::*;
 
-const REFUSED: Outcome = Err(RequestError::QuotaExceeded);
+fn is_refused(outcome: Outcome) -> bool {
+    matches!(outcome, Err(RequestError::QuotaExceeded(_)))
+}
 
 impl TestStore {
     fn apply_payload(&mut self, payload: Payload) -> Outcome {
@@ -17,13 +20,25 @@ impl TestStore {
     }
 
     fn update(&mut self, change: Change) -> Outcome {
-        let entry = Update { header: None, changes: vec![policy::Change { change: Some(change) }] }.to_entry();
+        let entry = Update { changes: vec![policy::Change { change: Some(change) }], ..Update::default() }.to_entry();
         assert!(pb::InternalRaftRequest::decode(entry.clone()).is_err(), "an older release would skip the entry");
         self.apply_payload(Payload::decode(entry).unwrap())
     }
 
     fn set_quota(&mut self, prefix: &str, [max_keys, max_bytes, max_history_bytes]: [Option<u64>; 3]) {
         self.update(Change::SetQuota(Quota { prefix: bytes(prefix), max_keys, max_bytes, max_history_bytes })).unwrap();
+    }
+
+    fn set(&mut self, subject: &str, maximum: Maximum, value: Option<u64>) {
+        let edits = vec![quorate_policy::edit(maximum.kind(), bytes(subject), [(maximum, value)])];
+        let entry = Update { edits, ..Update::default() }.to_entry();
+        assert!(Update::decode(&entry[1..]).is_err(), "release 0.1.2 would skip the edit");
+        self.apply_payload(Payload::decode(entry).unwrap()).unwrap();
+    }
+
+    fn grants(&mut self, user: &str, id: i64) -> bool {
+        let header = Some(pb::RequestHeader { username: user.to_owned(), ..Default::default() });
+        self.apply(pb::InternalRaftRequest { header, ..grant(id) }).is_ok()
     }
 
     fn usage(&self) -> Vec<[u64; 3]> {
@@ -49,7 +64,7 @@ fn prefix_over_its_quota_refuses_only_growth() {
     subject.put("a/1", "12345");
     subject.put("a/2", "12345");
     subject.set_quota("a/", [Some(1), Some(5), None]);
-    assert_eq!(subject.apply_all(vec![put("a/3", ""), put("a/1", "123456")]), [REFUSED, REFUSED]);
+    assert!(subject.apply_all(vec![put("a/3", ""), put("a/1", "123456")]).into_iter().all(is_refused));
     assert_eq!((subject.store.revision(), subject.store.alarms()), (3, vec![]));
     for request in [put("a/1", "54321"), txn(vec![keep_value_op("a/1")]), put("b", "123456"), delete("a/2", "")] {
         subject.apply(request).unwrap();
@@ -72,7 +87,7 @@ fn txn_counts_by_net_effect_of_taken_branches() {
     let mut subject = TestStore::in_memory();
     subject.set_quota("a/", [Some(1), None, None]);
     let too_many = vec![put_op("b", ""), put_op("a/1", ""), nested(vec![put_op("a/2", "")], vec![])];
-    assert_eq!((subject.apply(txn(too_many)), subject.get("b")), (REFUSED, None));
+    assert_eq!((is_refused(subject.apply(txn(too_many))), subject.get("b")), (true, None));
     subject.apply(txn(vec![put_op("a/1", ""), nested(vec![], vec![put_op("a/2", "")])])).unwrap();
     subject.apply(txn(vec![put_op("a/2", ""), delete_op("a/", "a/2")])).unwrap();
 }
@@ -85,10 +100,41 @@ fn history_quota_stops_rewrites_and_churn_until_compaction() {
     let accepted = [(); 4].map(|()| subject.apply(put_leased("a", "1234", 7)).is_ok());
     assert_eq!(accepted, [true, true, true, false]);
     subject.apply(revoke(7)).unwrap();
-    assert_eq!((subject.apply(put("a2", "")), subject.usage()), (REFUSED, vec![[0, 0, 16]]));
+    assert_eq!((is_refused(subject.apply(put("a2", ""))), subject.usage()), (true, vec![[0, 0, 16]]));
     // In one batch, so the compactor hasn't removed any row yet.
     let outcomes = subject.apply_all(vec![compact(subject.store.revision()), put("a2", "")]);
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+}
+
+#[test]
+fn db_quota_bounds_growth_of_database_by_tiny_values() {
+    const MAXIMUM: i64 = 40 << 10;
+    let mut subject = TestStore::in_memory();
+    subject.grant(i64::MAX);
+    let before = subject.store.size().in_use;
+    subject.set("a", Maximum::DbBytes, Some(MAXIMUM as u64));
+    assert!((0..MAXIMUM).any(|_| is_refused(subject.apply(put_leased("a", "x", i64::MAX)))));
+    assert!((MAXIMUM / 2..=MAXIMUM).contains(&(subject.store.size().in_use - before)));
+    subject.compact(subject.store.revision());
+    subject.put("a", "x");
+}
+
+#[test]
+fn lease_counts_for_its_owner_until_it_or_the_maximum_ends() {
+    let memory = MemoryBackend::default();
+    let mut subject = TestStore::on(&memory);
+    subject.set("", Maximum::Leases, Some(1));
+    assert!(subject.grants("a", 1));
+    drop(subject);
+    let mut subject = TestStore::on(&memory);
+    assert!(!subject.grants("a", 2));
+    assert!(["b", "root", "root", "", ""].into_iter().zip(3..).all(|(user, id)| subject.grants(user, id)));
+    subject.apply(revoke(1)).unwrap();
+    assert!(subject.grants("a", 2));
+
+    subject.set("", Maximum::Leases, None);
+    let row = memory.get(Family::Lease, &2_i64.to_be_bytes()).unwrap().unwrap();
+    assert_eq!(quorate_proto::leasepb::Lease::decode(&row[..]).unwrap().encode_to_vec(), row);
 }
 
 #[test]
@@ -150,13 +196,14 @@ proptest! {
             subject.set_quota("", [Some(9), None, None]);
             subject.set_quota("a", [None, Some(30), Some(60)]);
             subject.set_quota("ab", [Some(2), None, None]);
+            subject.set("", Maximum::DbBytes, Some(1500));
         }
         for (outcome, request) in batched.apply_all(requests.clone()).into_iter().zip(requests) {
             prop_assert_eq!(restarted.apply(request), outcome);
-            let usage = restarted.usage();
+            let usage = restarted.store.quota_rules();
             drop(restarted);
             restarted = TestStore::on(&memory);
-            prop_assert_eq!(restarted.usage(), usage);
+            prop_assert_eq!(restarted.store.quota_rules(), usage);
         }
         prop_assert_eq!(restarted.usage(), batched.usage());
     }
@@ -174,7 +221,7 @@ proptest! {
         free.set_quota("a", [None; 3]);
         let [keys, live, history] = free.usage()[0];
         limited.set_quota("a", [None, Some(live - 1), None]);
-        prop_assert_eq!(limited.apply(txn(ops.clone())), REFUSED);
+        prop_assert!(is_refused(limited.apply(txn(ops.clone()))));
         limited.set_quota("a", [keys, live, history].map(Some));
         prop_assert!(limited.apply(txn(ops)).is_ok());
     }

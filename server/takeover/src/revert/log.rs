@@ -9,6 +9,7 @@ use quorate_format::position::Position;
 use quorate_format::wal as format;
 use quorate_store::Writer;
 use quorate_store::apply::{self, Payload};
+use quorate_store::policy::EXEMPT_PREFIX;
 use quorate_wal::{Entry, EntryKind, Wal};
 
 use crate::Error;
@@ -65,6 +66,7 @@ pub fn convert(
             return Err(Error::ChangeInProgress);
         }
         let payload = Payload::decode(data.clone()).map_err(Error::entry(index))?;
+        let data = data.slice_ref(data.strip_prefix(EXEMPT_PREFIX).unwrap_or(&data));
         let is_dropped = !suits_etcd(&payload);
         let outcomes = trial.apply(vec![apply::Entry { position, payload }])?;
         let is_blank = is_dropped || outcomes.iter().any(Result::is_err);
@@ -73,7 +75,7 @@ pub fn convert(
 }
 
 fn suits_etcd(payload: &Payload) -> bool {
-    let Payload::Request(request) = payload else { return false };
+    let (Payload::Request(request) | Payload::ExemptRequest(request)) = payload else { return false };
     // etcd exits on a cluster version above its own, and on the attributes of an unknown member. It publishes both
     // itself.
     request.cluster_version_set.is_none()

@@ -105,7 +105,6 @@ pub(super) fn server(b: &mut Builder) -> Server {
         quota_backend_bytes: b.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes"),
         heartbeat_send_failures: b
             .counter("etcd_server_heartbeat_send_failures_total", "Heartbeats the leader could not send in time"),
-        rate_limited: b.counter("quorate_server_rate_limited_requests_total", "Requests refused by a user's limit"),
         response_pool_bytes: b
             .gauge("quorate_response_pool_bytes", "Size of each of the two memory pools for large responses"),
         buffered_response_bytes: b.gauge("quorate_response_buffered_bytes", "Memory reserved by buffered responses"),

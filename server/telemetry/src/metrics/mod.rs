@@ -12,6 +12,7 @@ mod peer;
 mod process;
 mod rpc;
 mod takeover;
+mod tenants;
 mod text;
 
 use std::sync::atomic::AtomicU64;
@@ -30,6 +31,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 pub use rpc::{Kind, Rpc, Rpcs};
 pub use takeover::Takeover;
+pub use tenants::Tenants;
 pub use text::CONTENT_TYPE;
 
 type Hook = Box<dyn Fn(&Metrics) + Send + Sync>;
@@ -47,6 +49,7 @@ pub struct Metrics {
     pub peers: Peers,
     pub takeover: Takeover,
     pub audit: Audit,
+    pub tenants: Tenants,
     process: Process,
     text: text::TextEncoder,
     hooks: Mutex<Vec<Hook>>,
@@ -67,7 +70,6 @@ pub struct Server {
     pub proposals_failed: Counter,
     pub quota_backend_bytes: Gauge,
     pub heartbeat_send_failures: Counter,
-    pub rate_limited: Counter,
     pub response_pool_bytes: Gauge,
     pub buffered_response_bytes: Gauge,
     pub streamed_response_bytes: Gauge,
@@ -198,6 +200,7 @@ impl Metrics {
         let (server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, process) = metrics;
         let takeover = Takeover::new(b);
         let audit = Audit::new(b);
+        let tenants = Tenants::new(b);
         families::placeholders(b);
         let text = builder.finish();
         let hooks = Mutex::default();
@@ -213,6 +216,7 @@ impl Metrics {
             peers,
             takeover,
             audit,
+            tenants,
             process,
             text,
             hooks,

@@ -143,7 +143,7 @@ async fn open(access: &ClusterAccess) -> Result<(Session, u64), Error> {
 }
 
 async fn call_once<C: Call>(session: &Session, request: C) -> Result<C::Response, Error> {
-    let connection = Connection { max_response_bytes: RESPONSE_BYTES_MAX, ..session.connection() };
+    let connection = Connection { is_undo: true, max_response_bytes: RESPONSE_BYTES_MAX, ..session.connection() };
     match tokio::time::timeout(RPC_TIMEOUT, connection.call(request)).await {
         Ok(response) => response.map_err(|status| Error::Rpc(Box::new(status))),
         Err(_) => Err(Error::Rpc(Box::new(Status::deadline_exceeded("the member doesn't respond")))),

@@ -34,6 +34,7 @@ pub fn omitted(node: &UsageNode) -> Usage {
         keys: rest.keys.saturating_sub(child.keys),
         live_bytes: rest.live_bytes.saturating_sub(child.live_bytes),
         history_bytes: rest.history_bytes.saturating_sub(child.history_bytes),
+        ..rest
     })
 }
 
@@ -163,9 +164,9 @@ mod tests {
         let mut tree = TreeBuilder::new(&UsageRequest { limit: 2, ..UsageRequest::default() }).unwrap();
         for node in ["a", "b", "c"] {
             let key = format!("/registry/minions/{node}");
-            tree.add(key.as_bytes(), Usage { keys: 1, live_bytes: 100, history_bytes: 900 });
+            tree.add(key.as_bytes(), Usage { keys: 1, live_bytes: 100, history_bytes: 900, versions: 0 });
         }
-        tree.add(b"x\n\xff", Usage { keys: 0, live_bytes: 0, history_bytes: 500 });
+        tree.add(b"x\n\xff", Usage { keys: 0, live_bytes: 0, history_bytes: 500, versions: 0 });
         let report = Report { revision: 7, root: tree.finish(), is_partial: false, has_history: true };
         let text = String::from_utf8(report.simple(Style::default()).into_bytes()).unwrap();
         let expected = [

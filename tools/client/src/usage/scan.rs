@@ -17,7 +17,7 @@ pub(super) async fn scan(client: &mut Client, request: &UsageRequest) -> Result<
     while let Some(batch) = scan.next_batch(|range| client.call(RangeRequest { serializable: true, ..range })).await? {
         for pair in batch {
             let live_bytes = (pair.key.len() + pair.value.len()) as u64;
-            tree.add(&pair.key, Usage { keys: 1, live_bytes, history_bytes: 0 });
+            tree.add(&pair.key, Usage { keys: 1, live_bytes, history_bytes: 0, versions: 0 });
         }
     }
     Ok(Report { revision: scan.revision(), root: tree.finish(), is_partial: false, has_history: false })

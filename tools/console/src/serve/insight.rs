@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::Error;
+use quorate_client::rules;
 use quorate_client::usage::{Report, fetch};
+use quorate_policy::Rule;
 use quorate_proto::insight::{AuditRequest, TopRequest, UsageRequest};
-use quorate_proto::policy::{GetRequest, GetResponse};
 
 use super::outage::NO_QUORUM;
 use super::pages::page;
@@ -44,8 +45,9 @@ impl Site {
         page("Usage", "usage", main)
     }
 
-    async fn policy(&self) -> Result<GetResponse, String> {
-        let read = self.cluster.with_leader(LEADER_CHECK_INTERVAL, Box::pin(self.cluster.call(GetRequest {}))).await;
+    async fn policy(&self) -> Result<Vec<Rule>, String> {
+        let mut client = self.cluster.client();
+        let read = self.cluster.with_leader(LEADER_CHECK_INTERVAL, Box::pin(rules::list(&mut client))).await;
         read.ok_or(NO_QUORUM)?.map_err(|error| error.explanation())
     }
 

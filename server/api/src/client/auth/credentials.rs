@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use http::HeaderMap;
+use quorate_policy::UNDO_HEADER;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request};
 
@@ -15,18 +17,28 @@ pub struct Credentials {
     pub(crate) token: Option<String>,
     pub(super) common_name: Option<Arc<str>>,
     pub(crate) remote: Remote,
+    /// Whether the client requests an exemption from the quotas.
+    pub(crate) is_undo: bool,
 }
 
 impl Credentials {
     pub fn from_parts(metadata: &MetadataMap, extensions: &Extensions) -> Self {
+        Self::from_headers(metadata.as_ref(), extensions)
+    }
+
+    pub fn token_header(headers: &HeaderMap) -> Option<&[u8]> {
         // HTTP clients send `authorization`. Some of them write `Bearer` before the token.
-        let token = header(metadata.as_ref(), "token").or_else(|| metadata.as_ref().get(http::header::AUTHORIZATION));
+        Some(header(headers, "token").or_else(|| headers.get(http::header::AUTHORIZATION))?.as_bytes())
+    }
+
+    pub fn from_headers(headers: &HeaderMap, extensions: &Extensions) -> Self {
         // A token that isn't valid UTF-8 must be rejected, not treated as missing.
-        let token = token.map(|value| String::from_utf8_lossy(value.as_bytes()));
+        let token = Self::token_header(headers).map(String::from_utf8_lossy);
         Self {
             token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).to_owned()),
             common_name: extensions.get::<CommonName>().map(|name| name.0.clone()),
             remote: extensions.get().cloned().unwrap_or_default(),
+            is_undo: header(headers, UNDO_HEADER).is_some(),
         }
     }
 

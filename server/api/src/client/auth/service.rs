@@ -11,6 +11,7 @@ use quorate_store::auth::{AuthError, AuthStore, Caller, ROOT};
 use tonic::{Request, Response, Status};
 
 use super::credentials::Credentials;
+use crate::client::hook::open;
 use crate::client::member::Member;
 use crate::status;
 
@@ -123,7 +124,10 @@ impl Auth for Service {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         let member = &self.member;
-        let token = member.authenticator().authenticate(request.into_inner(), member.raft(), member.store()).await?;
+        let (credentials, request) = Credentials::split(request);
+        let name = request.name.as_str().into();
+        let token = member.authenticator().authenticate(request, member.raft(), member.store()).await?;
+        open::admit_login(member, &name, &credentials.remote)?;
         Ok(Response::new(pb::AuthenticateResponse { header: self.header(), token }))
     }
 

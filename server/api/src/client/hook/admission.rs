@@ -4,12 +4,15 @@ use std::time::{Duration, Instant};
 
 use quorate_activity::rate::{Cost, RangePermit};
 use quorate_activity::{Call, Kind};
+use quorate_policy::{Maxima, v1};
 use quorate_store::Store;
 use tonic::Status;
 
 use super::request::Description;
 use crate::client::auth::Credentials;
 use crate::client::member::Member;
+use crate::client::policy::exemption::COMPACTION_KEY;
+use crate::status;
 
 /// A request is expensive if its ranges read more than either of these.
 const EXPENSIVE_KEYS: usize = 100;
@@ -22,19 +25,25 @@ pub async fn admit(
     credentials: &Credentials,
     request: &Description,
 ) -> Result<Option<RangePermit>, Status> {
-    let policy = member.store().policy();
-    if !policy.has_user_limits() {
+    if member.store().policy().rules(quorate_policy::Kind::Limit).is_empty() {
         return Ok(None);
     }
-    let Some(limit) = policy.user_limit(member.client(credentials).name()) else { return Ok(None) };
+    let client = member.client(credentials);
+    let maxima = member.user_limits(client.name());
+    if maxima == Maxima::default() {
+        return Ok(None);
+    }
+    let limit = &v1::limit(client.name().as_bytes(), maxima);
     let Some(cost) = cost(member.store(), &request.call) else { return Ok(None) };
     let is_expensive = limit.max_expensive_ranges > 0 && is_expensive(member, request).await?;
     match member.hook().rates.admit(limit, cost, is_expensive, Instant::now()) {
         Ok(permit) => Ok(permit),
         Err(exceeded) => {
-            member.hook().rate_limited.inc();
+            let refusal = exceeded.refusal(client.name());
+            member.hook().count(&refusal);
+            member.hook().metrics.rate_limited.inc();
             tokio::time::sleep(REFUSAL_DELAY).await;
-            Err(exceeded.status(cost))
+            Err(status::with_rule(exceeded.status(cost), &refusal))
         }
     }
 }
@@ -44,10 +53,9 @@ fn cost(store: &Store, call: &Call) -> Option<Cost> {
     match call.kind {
         Kind::Read if is_health_check(store, call) => None,
         Kind::Read => Some(Cost::Read),
-        // kube-apiserver compacts only after it has written this key.
         Kind::Write
             if !call.keys.is_empty()
-                && call.keys.iter().all(|range| range.key == "compact_rev_key" && range.range_end.is_empty()) =>
+                && call.keys.iter().all(|range| range.key == COMPACTION_KEY && range.range_end.is_empty()) =>
         {
             None
         }

@@ -1,16 +1,18 @@
 //! The hook that sees each request's client, keys, sizes and outcome, and passes them to [`quorate_activity`].
 //!
 //! [`kv`] and [`services`] route every RPC through a [`PendingCall`]. [`request`] and [`response`] describe the
-//! messages, and [`admission`] applies the user's limit. [`expiry`] records the leases that expire.
+//! messages. [`admission`] and [`open`] apply the user's limit. [`expiry`] records the leases that expire.
 
 mod admission;
 mod effect;
 mod expiry;
 mod kv;
+pub mod open;
 mod request;
 mod response;
 mod services;
 
+use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Instant;
 
@@ -19,11 +21,13 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use quorate_activity::audit::{Audit, PendingLine};
 use quorate_activity::holders::Holders;
+use quorate_activity::open::Registry;
 use quorate_activity::rate::{RangePermit, RateLimiter};
 use quorate_activity::top::Top;
 use quorate_activity::{Kind, slow};
+use quorate_policy::Refusal;
 use quorate_store::lease::RevokedKeys;
-use quorate_telemetry::metrics::Counter;
+use quorate_telemetry::metrics::Tenants;
 pub use request::Description;
 pub use services::Hooked;
 use tonic::{Code, Status};
@@ -40,13 +44,18 @@ pub struct Hook {
     pub audit: Audit,
     pub top: Top,
     pub holders: Holders,
+    pub open: Arc<Registry>,
     rates: RateLimiter,
-    rate_limited: Counter,
+    metrics: Tenants,
 }
 
 impl Hook {
-    pub fn new(audit: Audit, rate_limited: Counter) -> Self {
-        Self { audit, rate_limited, ..Self::default() }
+    pub fn new(audit: Audit, metrics: Tenants) -> Self {
+        Self { audit, metrics, ..Self::default() }
+    }
+
+    pub fn count(&self, refusal: &Refusal) {
+        self.metrics.count_refusal(&refusal.subject, refusal.maximum.name());
     }
 
     /// Returns false for the puts and reads that nobody looks at. They skip most of the hook's work.

@@ -7,11 +7,12 @@ use prost::Message;
 use quorate_activity::{Access, Call, KeyRange, Kind, slow};
 use quorate_format::go_quote::quote;
 use quorate_format::{prefix_end, secret};
+use quorate_policy::{Edit, Maximum, deletion, v1};
 use quorate_proto::policy::change::Change;
 use quorate_proto::served::etcdserverpb::request_op::Request as Op;
 use quorate_proto::served::etcdserverpb::response_op::Response as OpResponse;
 use quorate_proto::served::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use quorate_proto::{insight, policy, takeover};
+use quorate_proto::{insight, policy, takeover, tenants};
 
 use crate::client::kv::check;
 
@@ -228,6 +229,8 @@ describe! { |request, to|
     pb::MemberPromoteRequest => to.subject(Kind::Admin, format!("{:x}", request.id)),
     pb::DowngradeRequest => to.subject(Kind::Admin, format!("{} {}", request.action().as_str_name(), request.version)),
     takeover::FinalizeRequest => to.subject(Kind::Admin, ""),
+    tenants::SetRequest => to.subject(Kind::Admin, request.edits.iter().map(rule_edit).collect::<Vec<_>>().join(", ")),
+    tenants::DisconnectRequest => to.subject(Kind::Admin, format!("disconnect {:?}", request.user)),
     policy::UpdateRequest => {
         let changes = request.changes.iter().filter_map(|change| change.change.as_ref());
         to.subject(Kind::Admin, changes.map(policy_change).collect::<Vec<_>>().join(", "));
@@ -253,6 +256,7 @@ impl Describe for pb::StatusRequest {}
 impl Describe for insight::AuditRequest {}
 impl Describe for insight::LeaseHoldersRequest {}
 impl Describe for policy::GetRequest {}
+impl Describe for tenants::GetRequest {}
 impl Describe for takeover::StatusRequest {}
 
 /// Returns the options that decide which values the client sees.
@@ -273,22 +277,24 @@ fn role_range(role: &str, key: &[u8], range_end: &[u8]) -> String {
     format!("role:{role:?} {}", slow::range(key, range_end))
 }
 
+fn rule_edit(edit: &Edit) -> String {
+    let rule = match edit.kind() {
+        tenants::Kind::Quota => format!("quota {}", quote(&edit.subject)),
+        tenants::Kind::Limit => format!("limit {:?}", String::from_utf8_lossy(&edit.subject)),
+    };
+    let values = Maximum::all(edit.kind()).map(Maximum::name).filter_map(|name| match edit.set.get(name) {
+        Some(value) => Some(format!(" {name}:{value}")),
+        None => edit.unset.iter().any(|unset| unset == name).then(|| format!(" {name}:none")),
+    });
+    if edit.delete { format!("delete {rule}") } else { format!("set {rule}{}", values.collect::<String>()) }
+}
+
 fn policy_change(change: &Change) -> String {
-    let maximum = |value: Option<u64>| value.map_or("none".to_owned(), |value| value.to_string());
-    match change {
-        Change::SetQuota(policy::Quota { prefix, max_keys, max_bytes, max_history_bytes }) => {
-            let [keys, bytes, history] = [*max_keys, *max_bytes, *max_history_bytes].map(maximum);
-            format!("set quota {} max-keys:{keys} max-bytes:{bytes} max-history-bytes:{history}", quote(prefix))
-        }
-        Change::RemoveQuota(prefix) => format!("delete quota {}", quote(prefix)),
-        Change::SetUserLimit(policy::UserLimit { user, reads_per_second, writes_per_second, max_expensive_ranges }) => {
-            let [reads, writes, ranges] = [reads_per_second, writes_per_second, max_expensive_ranges]
-                .map(|&limit| maximum((limit > 0).then_some(limit.into())));
-            format!(
-                "set limit {user:?} reads-per-second:{reads} writes-per-second:{writes} max-expensive-ranges:{ranges}"
-            )
-        }
-        Change::RemoveUserLimit(user) => format!("delete limit {user:?}"),
+    match change.clone() {
+        Change::SetQuota(rule) => rule_edit(&v1::quota_edit(rule)),
+        Change::RemoveQuota(prefix) => rule_edit(&deletion(tenants::Kind::Quota, prefix)),
+        Change::SetUserLimit(rule) => rule_edit(&v1::limit_edit(rule)),
+        Change::RemoveUserLimit(user) => rule_edit(&deletion(tenants::Kind::Limit, user.into())),
         Change::SetLeaderPriority(rule) => format!("set leader-priority {:?} {}", rule.member_name, rule.priority),
         Change::RemoveLeaderPriority(name) => format!("delete leader-priority {name:?}"),
     }

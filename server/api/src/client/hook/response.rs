@@ -4,7 +4,7 @@ use prost::Message;
 use quorate_activity::Outcome;
 use quorate_proto::served::etcdserverpb::response_op::Response as Op;
 use quorate_proto::served::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use quorate_proto::{insight, policy, takeover};
+use quorate_proto::{insight, policy, takeover, tenants};
 
 use super::request::Description;
 
@@ -68,6 +68,9 @@ impl Summarize for insight::LeaseHoldersResponse {}
 impl Summarize for insight::UsageResponse {}
 impl Summarize for policy::GetResponse {}
 impl Summarize for policy::UpdateResponse {}
+impl Summarize for tenants::DisconnectResponse {}
+impl Summarize for tenants::GetResponse {}
+impl Summarize for tenants::SetResponse {}
 impl Summarize for takeover::FinalizeResponse {}
 impl Summarize for takeover::StatusResponse {}
 

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use quorate_proto::served::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use quorate_proto::{insight, policy, takeover};
+use quorate_proto::{insight, policy, takeover, tenants};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::request::{Describe, Description};
@@ -173,6 +173,14 @@ hooked! {
     impl policy::policy_server::Policy, "quorate.policy.Policy" for client::policy::Service {
         unary "Get" get(policy::GetRequest) -> policy::GetResponse;
         unary "Update" update(policy::UpdateRequest) -> policy::UpdateResponse;
+    }
+}
+
+hooked! {
+    impl tenants::tenants_server::Tenants, "quorate.tenants.Tenants" for client::policy::Service {
+        unary "Get" get(tenants::GetRequest) -> tenants::GetResponse;
+        unary "Set" set(tenants::SetRequest) -> tenants::SetResponse;
+        unary "Disconnect" disconnect(tenants::DisconnectRequest) -> tenants::DisconnectResponse;
     }
 }
 

@@ -5,7 +5,7 @@
 
 mod audit;
 mod holders;
-mod peers;
+pub(super) mod peers;
 mod top;
 mod usage;
 

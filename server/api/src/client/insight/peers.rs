@@ -1,4 +1,4 @@
-//! Sends an Insight request to all other members, on their peer ports.
+//! Sends a request to all other members, on their peer ports.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -26,6 +26,17 @@ where
     Q: Clone,
     F: Future<Output = Result<Response<R>, Status>>,
 {
+    let rpc = |channel, request| rpc(InsightClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES), request);
+    call_channels(member, request, duration, rpc).await
+}
+
+/// Like [`call_all`], for any service.
+pub async fn call_channels<Q: Clone, R, F: Future<Output = Result<Response<R>, Status>>>(
+    member: &Member,
+    request: Q,
+    duration: Duration,
+    rpc: impl Fn(Channel, Request<Q>) -> F,
+) -> (Vec<R>, Vec<MissingMember>) {
     let raft = member.raft();
     let timeout = duration + raft.timing().fetch;
     let servers = raft.engine().takeover_status(raft).members;
@@ -34,10 +45,8 @@ where
         if servers.iter().any(|other| other.id == peer.id && other.server() == Server::Etcd) {
             missing.push(MissingMember { name: name(&peer), reason: "it runs etcd".to_owned() });
         } else if peer.id != raft.identity().member_id {
-            let call = raft.insight_channel(peer.id, &peer.peer_ur_ls).map(|channel| {
-                let client = InsightClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                rpc(client, raft.peer_request(peer.id, request.clone()))
-            });
+            let channel = raft.insight_channel(peer.id, &peer.peer_ur_ls);
+            let call = channel.map(|channel| rpc(channel, raft.peer_request(peer.id, request.clone())));
             calls.push(async move { (name(&peer), tokio::time::timeout(timeout, async { call?.await }).await) });
         }
     }
@@ -56,9 +65,13 @@ fn name(member: &etcdserverpb::Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
+/// Earlier releases respond with a 404 page, which tonic reports as `Internal`, like other errors.
+pub fn is_too_old(status: &Status) -> bool {
+    status.code() == Code::Unimplemented || status.message().ends_with("404 Not Found")
+}
+
 fn reason(status: &Status) -> String {
-    // Earlier releases respond with a 404 page, which tonic reports as `Internal`, like other errors.
-    if status.code() == Code::Unimplemented || status.message().ends_with("404 Not Found") {
+    if is_too_old(status) {
         return "it runs an older version; upgrade it".to_owned();
     }
     // Only transport errors have a source.

@@ -9,6 +9,7 @@ use futures::{Stream, StreamExt};
 use quorate_backoff::Backoff;
 use quorate_consensus::{self as consensus, LeaseOp};
 use quorate_jobs::Lessor;
+use quorate_policy::Maximum;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
 use quorate_store::auth::{AuthStore, Caller};
@@ -131,7 +132,11 @@ impl Lease for Service {
             request.id = rand::random::<i64>() & i64::MAX;
         }
         self.member.check_quota(quota::LEASE_BYTES).await?;
-        let request = pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
+        // Without authentication, a limit applies to the CN. Auth revision 0 grants no permission.
+        let name = credentials.remote.certificate.as_deref();
+        let name = name.filter(|name| self.member.user_limits(name)[Maximum::Leases].is_some());
+        let header = name.map(|name| pb::RequestHeader { username: name.to_owned(), ..Default::default() });
+        let request = pb::InternalRaftRequest { header, lease_grant: Some(request), ..Default::default() };
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::LeaseGrant(mut response) = response else {
             return Err(status::wrong_response());

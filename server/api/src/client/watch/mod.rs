@@ -20,4 +20,4 @@ mod test_member;
 
 pub(super) use body::stream_body;
 pub use responses::{before_start, into_fragments, mod_revision};
-pub use service::{Authorizer, HeaderFn, Options, Service, StreamContext};
+pub use service::{Admitted, Authorizer, HeaderFn, Options, Service, StreamContext};

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::{Stream, stream};
-use quorate_activity::{Client, top};
+use quorate_activity::{Client, open, top};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_server::Watch;
 use quorate_store::watch::{Cursor, History, Hub, Range};
@@ -38,13 +38,20 @@ pub struct StreamContext {
     pub user: OnceLock<String>,
 }
 
+/// Counts a watcher in `top` and against its user's limit, until it is dropped.
+pub struct Admitted {
+    pub top: top::Watcher,
+    pub permit: Option<open::Permit>,
+    pub is_root: bool,
+}
+
 /// Permission checks for watchers.
 #[tonic::async_trait]
 pub trait Authorizer: Send + Sync + 'static {
     /// Checks whether the caller may watch a range. `key` and `range_end` come from the request, but an empty key is
     /// replaced by a zero byte. The client receives the error as the watcher's cancel reason, and the stream stays
-    /// open. The result counts the watcher in `top` until it is dropped.
-    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<top::Watcher, Status>;
+    /// open.
+    async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<Admitted, Status>;
 
     /// Returns a number that changes whenever permissions may have changed. Each change must wake the hub's streams.
     fn version(&self) -> u64;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use prost::Message;
-use quorate_activity::top;
 use quorate_proto::go_status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
@@ -19,7 +18,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::send_timer::SendTimer;
 use super::service::Shared;
-use super::{StreamContext, responses};
+use super::{Admitted, StreamContext, responses};
 use crate::client::decode_error;
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd.
@@ -32,8 +31,8 @@ pub(super) struct Session {
     /// The version of the permissions that all watchers have passed.
     authorized_version: u64,
     cursor: Cursor,
-    /// Each watcher's entry in `top`, by watch ID.
-    counted: HashMap<i64, top::Watcher>,
+    /// By watch ID.
+    counted: HashMap<i64, Admitted>,
     /// `None` once the client has half-closed the stream. Its watchers stay active.
     requests: Option<Streaming<pb::WatchRequest>>,
     /// Responses waiting to be sent. To bound memory, the next batch of events is read only when this queue is empty.
@@ -90,7 +89,7 @@ impl Session {
         if let Some(Ok(response)) = &response {
             self.send_timer.start(response);
             if let Some(watcher) = self.counted.get(&response.watch_id) {
-                watcher.sent(|| response.encoded_len());
+                watcher.top.sent(|| response.encoded_len());
             }
         }
         self.ended = !matches!(response, Some(Ok(_)));
@@ -256,6 +255,7 @@ impl Session {
                 if interest.progress_notify && self.progress_timer.is_none() {
                     self.progress_timer = Some(ProgressTimer::new(self.shared.options.progress_interval));
                 }
+                self.cursor.is_root = counted.is_root;
                 match self.cursor.watch(watch_id, interest) {
                     Ok(created) => {
                         self.counted.insert(created.watch_id, counted);
@@ -280,7 +280,7 @@ impl Session {
     }
 
     /// Checks a request in etcd's order. The error is the cancel reason for the watcher.
-    async fn validate(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, WatchSpec, top::Watcher), String> {
+    async fn validate(&mut self, create: pb::WatchCreateRequest) -> Result<(i64, WatchSpec, Admitted), String> {
         if create.start_revision < 0 {
             return Err("etcdserver: mvcc: required revision has been compacted".to_owned());
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use quorate_activity::top::{Top, Watcher};
+use quorate_activity::top::Top;
 use quorate_activity::{Access, KeyRange};
 use quorate_proto::etcdserverpb as client;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
@@ -25,12 +25,12 @@ struct NoSecrets;
 
 #[tonic::async_trait]
 impl Authorizer for NoSecrets {
-    async fn check(&self, _: &StreamContext, key: &[u8], _: &[u8]) -> Result<Watcher, Status> {
+    async fn check(&self, _: &StreamContext, key: &[u8], _: &[u8]) -> Result<super::Admitted, Status> {
         if key.starts_with(b"secret") {
             Err(Status::permission_denied("etcdserver: permission denied"))
         } else {
             let range = KeyRange { access: Access::Read, key: key.to_vec().into(), range_end: Default::default() };
-            Ok(Top::default().watcher(&Arc::default(), &range))
+            Ok(super::Admitted { top: Top::default().watcher(&Arc::default(), &range), permit: None, is_root: false })
         }
     }
 

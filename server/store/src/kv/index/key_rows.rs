@@ -38,9 +38,10 @@ impl KeyRows<'_> {
             let is_last = row.at().main <= compacted;
             match row {
                 Row::Put(_) if age == 0 => (usage.keys, usage.live_bytes) = (1, bytes),
-                Row::Tombstone(_) if is_last => {}
+                Row::Tombstone(_) if is_last => break,
                 Row::Put(_) | Row::Tombstone(_) => usage.history_bytes += bytes,
             }
+            usage.versions += 1;
             if is_last {
                 break;
             }

@@ -471,7 +471,12 @@ mod tests {
         let usage = [-1, 2, 3, 4, 5].map(|compacted| index.usage(&KeyRange::all(), compacted));
         assert_eq!(
             usage,
-            [1103, 1103, 102, 0, 0].map(|history_bytes| Usage { keys: 1, live_bytes: 11, history_bytes })
+            [(1103, 4), (1103, 4), (102, 3), (0, 1), (0, 1)].map(|(history_bytes, versions)| Usage {
+                keys: 1,
+                live_bytes: 11,
+                history_bytes,
+                versions
+            })
         );
 
         let (leaf, slot) = index.root.find(b"a").unwrap();

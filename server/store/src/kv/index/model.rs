@@ -56,9 +56,10 @@ impl Model {
     /// Sums up the rows that are present.
     pub fn usage(&self, range: &KeyRange) -> Usage {
         let inside = self.keys.iter().filter(|(key, _)| range.contains(key));
+        let versions = inside.clone().map(|(_, rows)| rows.len() as u64).sum();
         let all: usize = inside.flat_map(|(key, rows)| rows.iter().map(move |row| key.len() + row.value_bytes())).sum();
         let live: usize = self.live(range, i64::MAX).map(|(key, version)| key.len() + version.value_bytes).sum();
-        Usage { keys: self.count(range) as u64, live_bytes: live as u64, history_bytes: (all - live) as u64 }
+        Usage { keys: self.count(range) as u64, live_bytes: live as u64, history_bytes: (all - live) as u64, versions }
     }
 
     pub fn next_change(&self, range: &KeyRange, from: i64) -> i64 {

@@ -3,8 +3,8 @@
 //! The target must accept every write that the source has accepted. Its copied rules wouldn't: the source's may have
 //! been raised since, and the target's history isn't compacted in step with the source's.
 
-use quorate_proto::policy::change::Change;
-use quorate_proto::policy::{self, GetRequest, GetResponse, UpdateRequest};
+use quorate_policy::{Edit, Rule, deletion, replacement, v1};
+use quorate_proto::{policy, tenants};
 use tonic::Code;
 
 use crate::mirror::error::Error;
@@ -12,10 +12,8 @@ use crate::mirror::member::Member;
 
 /// Removes the target's rules. If the source can't have any, they weren't copied from it, and stay.
 pub(in crate::mirror) async fn suspend(source: &Member, target: &Member) -> Result<(), Error> {
-    let GetResponse { quotas, user_limits, .. } = read(target).await?.unwrap_or_default();
-    let quotas = quotas.into_iter().filter_map(|status| status.quota).map(|quota| Change::RemoveQuota(quota.prefix));
     let changes: Vec<_> =
-        quotas.chain(user_limits.into_iter().map(|limit| Change::RemoveUserLimit(limit.user))).collect();
+        read(target).await?.into_iter().flatten().map(|rule| deletion(rule.kind(), rule.subject)).collect();
     if changes.is_empty() || read(source).await?.is_none() {
         return Ok(());
     }
@@ -25,9 +23,7 @@ pub(in crate::mirror) async fn suspend(source: &Member, target: &Member) -> Resu
 
 /// Gives the target the source's current rules. Returns a warning if it can't apply them.
 pub(super) async fn copy(source: &Member, target: &Member) -> Result<Option<String>, Error> {
-    let GetResponse { quotas, user_limits, .. } = read(source).await?.unwrap_or_default();
-    let quotas = quotas.into_iter().filter_map(|status| status.quota).map(Change::SetQuota);
-    let changes: Vec<_> = quotas.chain(user_limits.into_iter().map(Change::SetUserLimit)).collect();
+    let changes: Vec<_> = read(source).await?.into_iter().flatten().map(replacement).collect();
     if changes.is_empty() {
         return Ok(None);
     }
@@ -43,14 +39,26 @@ pub(super) async fn copy(source: &Member, target: &Member) -> Result<Option<Stri
 }
 
 /// Returns `None` for etcd and for releases without the Policy service.
-async fn read(member: &Member) -> Result<Option<GetResponse>, Error> {
-    match member.call(GetRequest {}).await {
-        Err(Error::Rpc { status, .. }) if status.code() == Code::Unimplemented => Ok(None),
-        response => response.map(Some),
+async fn read(member: &Member) -> Result<Option<Vec<Rule>>, Error> {
+    match member.call(tenants::GetRequest {}).await {
+        Err(error) if is_unimplemented(&error) => match member.call(policy::GetRequest {}).await {
+            Err(error) if is_unimplemented(&error) => Ok(None),
+            response => Ok(Some(v1::rules(response?))),
+        },
+        response => Ok(Some(response?.rules)),
     }
 }
 
-async fn update(member: &Member, changes: Vec<Change>) -> Result<(), Error> {
-    let changes = changes.into_iter().map(|change| policy::Change { change: Some(change) }).collect();
-    member.call(UpdateRequest { changes }).await.map(drop)
+async fn update(member: &Member, edits: Vec<Edit>) -> Result<(), Error> {
+    match member.call(tenants::SetRequest { edits: edits.clone() }).await {
+        Err(error) if is_unimplemented(&error) => {
+            let current = member.call(policy::GetRequest {}).await?;
+            member.call(v1::update_request(current, &edits).ok_or(error)?).await.map(drop)
+        }
+        response => response.map(drop),
+    }
+}
+
+fn is_unimplemented(error: &Error) -> bool {
+    matches!(error, Error::Rpc { status, .. } if status.code() == Code::Unimplemented)
 }

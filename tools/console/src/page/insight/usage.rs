@@ -3,8 +3,8 @@
 use quorate_client::Error;
 use quorate_client::go::format_size;
 use quorate_client::usage::{Report, kubernetes_resource, omitted};
+use quorate_policy::{Kind, Maximum, Rule};
 use quorate_proto::insight::UsageNode;
-use quorate_proto::policy::{GetResponse, QuotaStatus};
 use quorate_usage::Usage;
 
 use crate::command::for_key;
@@ -15,7 +15,7 @@ use crate::page::components::{
 };
 use crate::text;
 
-pub(crate) fn usage(report: &Report, policy: &Result<GetResponse, String>, may_manage: bool) -> Html {
+pub(crate) fn usage(report: &Report, policy: &Result<Vec<Rule>, String>, may_manage: bool) -> Html {
     let Report { revision, root, .. } = report;
     let header = html!(
         "<th>Prefix</th><th class=\"wide\">Share</th><th class=\"number\"><span class=\"dot s0\"></span>Live</th><th \
@@ -119,38 +119,44 @@ fn row(report: &Report, name: Html, usage: Usage) -> Html {
 }
 
 /// Lists the quotas that apply to some key with the prefix.
-fn quotas(policy: &Result<GetResponse, String>, prefix: &[u8]) -> Html {
+fn quotas(policy: &Result<Vec<Rule>, String>, prefix: &[u8]) -> Html {
     let rows: Html = match policy {
-        Ok(policy) => policy.quotas.iter().filter_map(|status| quota(status, prefix)).collect(),
+        Ok(policy) => policy.iter().filter_map(|rule| quota(rule, prefix)).collect(),
         Err(cause) => return empty(&format!("Not available: {cause}.")),
     };
     if rows.as_str().is_empty() {
         let example = command("etcdctl quota set PREFIX --max-bytes=100MB");
         return html!("<p>No quota applies to these keys. To set one:</p>{}", example).wrap_in_div("body");
     }
-    table(html!("<th>Prefix</th><th>Live</th><th>History</th><th>Keys</th>"), rows)
+    table(html!("<th>Prefix</th><th>Live</th><th>History</th><th>With overhead</th><th>Keys</th>"), rows)
 }
 
-fn quota(status: &QuotaStatus, prefix: &[u8]) -> Option<Html> {
-    let quota =
-        status.quota.as_ref().filter(|quota| quota.prefix.starts_with(prefix) || prefix.starts_with(&quota.prefix))?;
-    let cell = |used: u64, max: Option<u64>, format: fn(u64) -> String| {
-        let max = max.map(|max| html!(" of {} {}", format(max), meter(used as f64, max as f64)));
-        html!("<td class=\"nowrap\">{}{}</td>", format(used), max)
+fn quota(rule: &Rule, prefix: &[u8]) -> Option<Html> {
+    if rule.kind() != Kind::Quota || !(rule.subject.starts_with(prefix) || prefix.starts_with(&rule.subject)) {
+        return None;
+    }
+    let cell = |maximum: Maximum| {
+        let format: fn(u64) -> String = if maximum == Maximum::Keys { text::grouped } else { format_size };
+        let used = maximum.usage_in(rule);
+        let max = used
+            .zip(maximum.value_in(rule))
+            .map(|(used, max)| html!(" of {} {}", format(max), meter(used as f64, max as f64)));
+        html!("<td class=\"nowrap\">{}{}</td>", used.map_or("unknown".to_owned(), format), max)
     };
     Some(html!(
-        "<tr><td class=\"name\"><a class=\"key\" href=\"{}\">{}</a></td>{}{}{}</tr>",
-        Link::to("usage").with("prefix", &quota.prefix),
-        if quota.prefix.is_empty() { "(all keys)".to_owned() } else { text::short_key(&quota.prefix) },
-        cell(status.bytes, quota.max_bytes, format_size),
-        cell(status.history_bytes, quota.max_history_bytes, format_size),
-        cell(status.keys, quota.max_keys, text::grouped)
+        "<tr><td class=\"name\"><a class=\"key\" href=\"{}\">{}</a></td>{}</tr>",
+        Link::to("usage").with("prefix", &rule.subject),
+        if rule.subject.is_empty() { "(all keys)".to_owned() } else { text::short_key(&rule.subject) },
+        [Maximum::Bytes, Maximum::HistoryBytes, Maximum::DbBytes, Maximum::Keys]
+            .into_iter()
+            .map(cell)
+            .collect::<Html>()
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_proto::policy::Quota;
+    use quorate_proto::policy::{GetResponse, Quota, QuotaStatus};
 
     use super::*;
 
@@ -164,7 +170,7 @@ mod tests {
         let slash = UsageNode { children, omitted_children: 3, ..node("/", 300, 700) };
         let root = UsageNode { children: vec![slash], ..node("", 300, 700) };
         let report = Report { revision: 9, root, is_partial: false, has_history: true };
-        let page = usage(&report, &Ok(GetResponse::default()), false).into_string();
+        let page = usage(&report, &Ok(Vec::new()), false).into_string();
         for text in [
             "href=\"usage?prefix=/%3Cb%3E%0A/\" data-row>/&lt;b&gt;\\n/</a> uses 800 B of",
             "Most of that is history",
@@ -182,7 +188,8 @@ mod tests {
     #[test]
     fn quota_is_shown_above_and_below_its_prefix() {
         let rule = Quota { prefix: "/a/".into(), max_keys: Some(10), ..Default::default() };
-        let status = QuotaStatus { quota: Some(rule), keys: 9, ..Default::default() };
+        let quotas = vec![QuotaStatus { quota: Some(rule), keys: 9, ..Default::default() }];
+        let status = quorate_policy::v1::rules(GetResponse { quotas, ..Default::default() }).remove(0);
         for prefix in ["", "/a/b/"] {
             let row = quota(&status, prefix.as_bytes()).unwrap().into_string();
             assert!(row.contains("9 of 10 <meter") && row.contains("value=\"90\""), "{row}");

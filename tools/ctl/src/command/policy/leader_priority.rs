@@ -1,10 +1,11 @@
 //! `etcdctl leader-priority`
 
 use quorate_client::failure::Failure;
-use quorate_client::output::{Object, printable};
+use quorate_client::output::{Object, Table, printable};
+use quorate_client::{Client, Error};
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::policy::change::Change;
-use quorate_proto::policy::{self as pb, GetResponse};
+use quorate_proto::policy::{self as pb, GetRequest, UpdateRequest};
 
 use super::{Editor, Rule};
 use crate::command::Setup;
@@ -31,12 +32,17 @@ impl LeaderPriority {
             Self::Set { member_name, priority } => {
                 check_member(&mut editor, &member_name).await?;
                 let rule = pb::LeaderPriority { member_name: member_name.clone(), priority };
-                editor.set::<pb::LeaderPriority>(member_name.as_bytes(), Change::SetLeaderPriority(rule)).await
+                update(&mut editor.client, Change::SetLeaderPriority(rule)).await?;
+                editor.show::<pb::LeaderPriority>(member_name.as_bytes()).await.map(drop)
             }
             Self::Delete { member_name } => editor.delete::<pb::LeaderPriority>(member_name.as_bytes()).await,
             Self::List => editor.list::<pb::LeaderPriority>().await,
         }
     }
+}
+
+async fn update(client: &mut Client, change: Change) -> Result<(), Error> {
+    client.call(UpdateRequest { changes: vec![pb::Change { change: Some(change) }] }).await.map(drop)
 }
 
 /// Rejects a typo or a member ID. The server accepts any name, because the member may join later.
@@ -52,22 +58,22 @@ async fn check_member(editor: &mut Editor, name: &str) -> Result<(), Failure> {
 
 impl Rule for pb::LeaderPriority {
     const COMMAND: &'static str = "leader-priority";
-    const HEADER: &'static [&'static str] = &["priority", "member"];
 
-    fn all(policy: GetResponse) -> Vec<Self> {
-        policy.leader_priorities
+    async fn all(client: &mut Client) -> Result<Vec<Self>, Error> {
+        Ok(client.call(GetRequest {}).await?.leader_priorities)
     }
 
     fn subject(&self) -> &[u8] {
         self.member_name.as_bytes()
     }
 
-    fn removal(self) -> Change {
-        Change::RemoveLeaderPriority(self.member_name)
+    async fn remove(self, client: &mut Client) -> Result<(), Error> {
+        update(client, Change::RemoveLeaderPriority(self.member_name)).await
     }
 
-    fn row(&self) -> Vec<String> {
-        vec![self.priority.to_string(), printable(self.subject())]
+    fn table(rules: &[Self]) -> Table {
+        let rows = rules.iter().map(|rule| vec![rule.priority.to_string(), printable(rule.subject())]).collect();
+        Table { header: &["priority", "member"], rows }
     }
 
     fn json(&self) -> Object {

@@ -5,11 +5,9 @@ pub mod limit;
 mod maximum;
 pub mod quota;
 
-use quorate_client::Client;
 use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::output::{self, Format, Json, Object, Table};
-use quorate_proto::policy::change::Change;
-use quorate_proto::policy::{self as pb, GetRequest, GetResponse, UpdateRequest};
+use quorate_client::{Client, Error};
 
 use crate::command::Setup;
 
@@ -17,15 +15,19 @@ use crate::command::Setup;
 trait Rule: Sized {
     /// The command that manages these rules.
     const COMMAND: &'static str;
-    /// The subject comes last, because it can be long.
-    const HEADER: &'static [&'static str];
 
-    fn all(policy: GetResponse) -> Vec<Self>;
+    async fn all(client: &mut Client) -> Result<Vec<Self>, Error>;
     /// Returns the prefix, user or member that the rule is for.
     fn subject(&self) -> &[u8];
-    fn removal(self) -> Change;
-    fn row(&self) -> Vec<String>;
+    async fn remove(self, client: &mut Client) -> Result<(), Error>;
+    /// The subject comes last, because it can be long. Scripts count columns, so those that release 0.1.2 lacks appear
+    /// only if a rule uses them.
+    fn table(rules: &[Self]) -> Table;
     fn json(&self) -> Object;
+
+    fn name(subject: &[u8]) -> String {
+        output::printable(subject)
+    }
 }
 
 /// Reads, changes and prints rules.
@@ -45,32 +47,28 @@ impl Editor {
         }
     }
 
-    async fn all<R: Rule>(&mut self) -> Result<Vec<R>, Failure> {
-        Ok(R::all(self.client.call(GetRequest {}).await?))
-    }
-
     async fn find<R: Rule>(&mut self, subject: &[u8]) -> Result<Option<R>, Failure> {
-        Ok(self.all::<R>().await?.into_iter().find(|rule| rule.subject() == subject))
+        Ok(R::all(&mut self.client).await?.into_iter().find(|rule| rule.subject() == subject))
     }
 
     async fn list<R: Rule>(&mut self) -> Result<(), Failure> {
-        let rules = self.all::<R>().await?;
+        let rules = R::all(&mut self.client).await?;
         self.print(&rules)
     }
 
-    /// Applies `change`, and prints the resulting rule for `subject`.
-    async fn set<R: Rule>(&mut self, subject: &[u8], change: Change) -> Result<(), Failure> {
-        self.update(change).await?;
+    /// Prints and returns the rule for `subject`.
+    async fn show<R: Rule>(&mut self, subject: &[u8]) -> Result<Option<R>, Failure> {
         let rule = self.find::<R>(subject).await?;
-        self.print(rule.as_slice())
+        self.print(rule.as_slice())?;
+        Ok(rule)
     }
 
     async fn delete<R: Rule>(&mut self, subject: &[u8]) -> Result<(), Failure> {
-        let (command, name) = (R::COMMAND, output::printable(subject));
+        let (command, name) = (R::COMMAND, R::name(subject));
         let missing = || Failure::error(format!("found no {command} for {name}: see `etcdctl {command} list`"));
         let rule = self.find::<R>(subject).await?.ok_or_else(missing)?;
         let json = Json::from(vec![rule.json()]);
-        self.update(rule.removal()).await?;
+        rule.remove(&mut self.client).await?;
         output::write_line(&if self.format == Format::Json {
             json.to_string()
         } else {
@@ -78,16 +76,12 @@ impl Editor {
         })
     }
 
-    async fn update(&mut self, change: Change) -> Result<(), Failure> {
-        self.client.call(UpdateRequest { changes: vec![pb::Change { change: Some(change) }] }).await?;
-        Ok(())
-    }
-
     fn print<R: Rule>(&self, rules: &[R]) -> Result<(), Failure> {
-        let table = Table { header: R::HEADER, rows: rules.iter().map(R::row).collect() };
+        let table = R::table(rules);
+        let subject_column = table.header.len() - 1;
         match self.format {
             Format::Json => output::write_line(&Json::from(rules.iter().map(R::json).collect::<Vec<_>>()).to_string()),
-            Format::Table => output::write(table.align_left(R::HEADER.len() - 1).render().as_bytes()),
+            Format::Table => output::write(table.align_left(subject_column).render().as_bytes()),
             _ => output::write(&table.columns().into_bytes()),
         }
     }

@@ -3,14 +3,14 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use bytes::Bytes;
 use quorate_client::failure::Failure;
-use quorate_client::output::{Json, Object, printable};
+use quorate_client::output::{Json, Object, Table, printable};
+use quorate_client::{Client, Error, rules};
 use quorate_format::go_size::format_size;
-use quorate_proto::policy::change::Change;
-use quorate_proto::policy::{self as pb, GetResponse, QuotaStatus};
+use quorate_policy::Maximum::{self, Bytes, DbBytes, HistoryBytes, Keys};
+use quorate_policy::{Kind, deletion};
 
-use super::maximum::{Maximum, NONE};
+use super::maximum::{self, NONE, Value};
 use super::{Editor, Rule};
 use crate::command::Setup;
 
@@ -29,90 +29,97 @@ pub(crate) struct Set {
     /// The prefix of the keys; '' covers all
     prefix: OsString,
     /// Number of keys
-    #[arg(long, value_name = "N", value_parser = Maximum::parse_count)]
-    max_keys: Option<Maximum>,
+    #[arg(long, value_name = "N", value_parser = Value::parse_count)]
+    max_keys: Option<Value>,
     /// Size of the current keys and values, such as 10MB or 1GiB
-    #[arg(long, value_name = "SIZE", value_parser = Maximum::parse_size)]
-    max_bytes: Option<Maximum>,
-    /// Size of the old versions that aren't compacted yet; only this stops a client that rewrites its keys
-    #[arg(long, value_name = "SIZE", value_parser = Maximum::parse_size)]
-    max_history_bytes: Option<Maximum>,
+    #[arg(long, value_name = "SIZE", value_parser = Value::parse_size)]
+    max_bytes: Option<Value>,
+    /// Size of the old versions that aren't compacted yet
+    #[arg(long, value_name = "SIZE", value_parser = Value::parse_size)]
+    max_history_bytes: Option<Value>,
+    /// Size of all versions with their overhead, as the database's quota counts it
+    #[arg(long, value_name = "SIZE", value_parser = Value::parse_size)]
+    max_db_bytes: Option<Value>,
 }
 
 impl Quota {
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
         match self {
             Self::Set(set) => set.run(setup).await,
-            Self::Delete { prefix } => Editor::open(setup).await?.delete::<QuotaStatus>(prefix.as_bytes()).await,
-            Self::List => Editor::open(setup).await?.list::<QuotaStatus>().await,
+            Self::Delete { prefix } => Editor::open(setup).await?.delete::<QuotaRule>(prefix.as_bytes()).await,
+            Self::List => Editor::open(setup).await?.list::<QuotaRule>().await,
         }
     }
 }
 
 impl Set {
     async fn run(self, setup: Setup) -> Result<(), Failure> {
-        let Self { prefix, max_keys, max_bytes, max_history_bytes } = self;
-        if max_keys.or(max_bytes).or(max_history_bytes).is_none() {
-            return Err(Failure::bad_args("quota set needs --max-keys, --max-bytes or --max-history-bytes"));
-        }
-        let (mut editor, prefix) = (Editor::open(setup).await?, prefix.as_bytes());
-        let old = editor.find::<QuotaStatus>(prefix).await?.and_then(|status| status.quota).unwrap_or_default();
-        let quota = pb::Quota {
-            prefix: Bytes::copy_from_slice(prefix),
-            max_keys: max_keys.map_or(old.max_keys, |new| new.0),
-            max_bytes: max_bytes.map_or(old.max_bytes, |new| new.0),
-            max_history_bytes: max_history_bytes.map_or(old.max_history_bytes, |new| new.0),
-        };
-        editor.set::<QuotaStatus>(prefix, Change::SetQuota(quota)).await?;
-        if max_history_bytes.is_none() && old.max_history_bytes.is_none() {
+        let Self { prefix, max_keys, max_bytes, max_history_bytes, max_db_bytes } = self;
+        let flags = [(Keys, max_keys), (Bytes, max_bytes), (HistoryBytes, max_history_bytes), (DbBytes, max_db_bytes)];
+        let edit = maximum::edit(Kind::Quota, prefix.as_bytes(), &flags)?;
+        let mut editor = Editor::open(setup).await?;
+        rules::edit(&mut editor.client, edit).await?;
+        if let Some(QuotaRule(rule)) = editor.show(prefix.as_bytes()).await?
+            && max_history_bytes.is_none()
+            && HistoryBytes.value_in(&rule).or(DbBytes.value_in(&rule)).is_none()
+        {
             eprintln!(
-                "Note: without --max-history-bytes, a client that rewrites these keys can still fill the database."
+                "Note: without --max-history-bytes or --max-db-bytes, a client that rewrites these keys can still fill \
+                 the database."
             );
         }
         Ok(())
     }
 }
 
-impl Rule for QuotaStatus {
-    const COMMAND: &'static str = "quota";
-    const HEADER: &'static [&'static str] =
-        &["keys", "max keys", "bytes", "max bytes", "history", "max history", "prefix"];
+struct QuotaRule(quorate_policy::Rule);
 
-    fn all(policy: GetResponse) -> Vec<Self> {
-        policy.quotas
+impl Rule for QuotaRule {
+    const COMMAND: &'static str = "quota";
+
+    async fn all(client: &mut Client) -> Result<Vec<Self>, Error> {
+        Ok(rules::list(client).await?.into_iter().filter(|rule| rule.kind() == Kind::Quota).map(Self).collect())
     }
 
     fn subject(&self) -> &[u8] {
-        self.quota.as_ref().map(|quota| &quota.prefix[..]).unwrap_or_default()
+        &self.0.subject
     }
 
-    fn removal(self) -> Change {
-        Change::RemoveQuota(self.quota.unwrap_or_default().prefix)
+    async fn remove(self, client: &mut Client) -> Result<(), Error> {
+        rules::edit(client, deletion(Kind::Quota, self.0.subject)).await
     }
 
-    fn row(&self) -> Vec<String> {
-        let pb::Quota { prefix, max_keys, max_bytes, max_history_bytes } = self.quota.clone().unwrap_or_default();
-        vec![
-            self.keys.to_string(),
-            max_keys.map_or(NONE.to_owned(), |keys| keys.to_string()),
-            format_size(self.bytes),
-            max_bytes.map_or(NONE.to_owned(), format_size),
-            format_size(self.history_bytes),
-            max_history_bytes.map_or(NONE.to_owned(), format_size),
-            if prefix.is_empty() { "(all keys)".to_owned() } else { printable(&prefix) },
-        ]
+    fn table(rules: &[Self]) -> Table {
+        let is_wide = rules.iter().any(|rule| DbBytes.value_in(&rule.0).is_some());
+        let header: &[&str] = if is_wide {
+            &["keys", "max keys", "bytes", "max bytes", "history", "max history", "db", "max db", "prefix"]
+        } else {
+            &["keys", "max keys", "bytes", "max bytes", "history", "max history", "prefix"]
+        };
+        let row = |Self(rule): &Self| {
+            let cells = Maximum::all(Kind::Quota).filter(|maximum| is_wide || maximum.is_v1()).flat_map(|maximum| {
+                let format = |value: u64| if maximum == Keys { value.to_string() } else { format_size(value) };
+                [maximum.usage_in(rule), maximum.value_in(rule)].map(|value| value.map_or(NONE.to_owned(), format))
+            });
+            cells
+                .chain([if rule.subject.is_empty() { "(all keys)".to_owned() } else { printable(&rule.subject) }])
+                .collect()
+        };
+        Table { header, rows: rules.iter().map(row).collect() }
     }
 
     fn json(&self) -> Object {
-        let pb::Quota { prefix, max_keys, max_bytes, max_history_bytes } = self.quota.clone().unwrap_or_default();
+        let Self(rule) = self;
         Object::new()
-            .always("prefix", printable(&prefix))
-            .always("prefix_base64", Json::bytes(&prefix))
-            .always("keys", self.keys)
-            .always("max_keys", max_keys)
-            .always("bytes", self.bytes)
-            .always("max_bytes", max_bytes)
-            .always("history_bytes", self.history_bytes)
-            .always("max_history_bytes", max_history_bytes)
+            .always("prefix", printable(&rule.subject))
+            .always("prefix_base64", Json::bytes(&rule.subject))
+            .always("keys", Keys.usage_in(rule))
+            .always("max_keys", Keys.value_in(rule))
+            .always("bytes", Bytes.usage_in(rule))
+            .always("max_bytes", Bytes.value_in(rule))
+            .always("history_bytes", HistoryBytes.usage_in(rule))
+            .always("max_history_bytes", HistoryBytes.value_in(rule))
+            .always("db_bytes", DbBytes.usage_in(rule))
+            .always("max_db_bytes", DbBytes.value_in(rule))
     }
 }

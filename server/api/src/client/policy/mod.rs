@@ -1,14 +1,22 @@
 //! The Policy service, which lists and changes prefix quotas, user limits and leader priorities.
+//!
+//! [`tenants`] serves the same quotas and limits with all their maxima. [`update`] proposes for both. [`exemption`]
+//! lets some writes past the quotas.
+
+pub(super) mod exemption;
+mod tenants;
+mod update;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use quorate_format::prefix_end;
+use quorate_policy::{DEFAULT_USER, Kind, v1};
 use quorate_proto::policy::change::Change;
 use quorate_proto::policy::policy_server::Policy;
 use quorate_proto::policy::{self as pb, GetRequest, GetResponse, UpdateRequest, UpdateResponse};
-use quorate_proto::takeover::Server;
 use quorate_store::Store;
 use quorate_store::auth::{AuthStore, Caller};
+use quorate_store::policy::Update;
+pub use tenants::PeerService;
 use tonic::{Request, Response, Status};
 
 use super::auth::Credentials;
@@ -24,30 +32,11 @@ impl Service {
         Self { member }
     }
 
-    /// Returns the reasons why the cluster can't get its first rule, each with its fix.
-    async fn obstacles(&self) -> Vec<String> {
-        let (raft, attributes) = (self.member.raft(), self.member.store().member_attributes());
-        let describe = |id: u64, problem: &str| match attributes.iter().find(|(member_id, _)| *member_id == id) {
-            Some((_, attributes)) => format!("member {} ({id:x}) {problem}", attributes.name),
-            None => format!("member {id:x} {problem}"),
-        };
-        if !raft.capabilities().policy {
-            let members = raft.engine().takeover_status(raft).members;
-            let etcd = members.iter().filter(|member| member.server() == Server::Etcd);
-            let etcd = etcd.map(|member| describe(member.id, "runs etcd, so switch it to Quorate"));
-            return etcd
-                .chain(["the takeover isn't finalized, so run `etcdctl takeover finalize`".to_owned()])
-                .collect();
-        }
-        let mut others: Vec<u64> = raft.status().members.iter().map(|member| member.id).collect();
-        others.retain(|id| *id != raft.identity().member_id);
-        let support = join_all(others.iter().copied().map(|id| raft.supports_policy(id))).await;
-        let obstacles = others.into_iter().zip(support).filter_map(|(id, support)| match support {
-            Some(true) => None,
-            Some(false) => Some(describe(id, "runs a release that is too old, so upgrade it")),
-            None => Some(describe(id, "is unreachable and may be too old, so start or remove it")),
-        });
-        obstacles.collect()
+    async fn check_admin(&self, credentials: &Credentials) -> Result<Caller, Status> {
+        self.member.raft().read_barrier().await.map_err(status::raft)?;
+        let caller = self.member.identify(credentials).await?;
+        caller.check_admin(&self.member.store().auth()).map_err(status::auth)?;
+        Ok(caller)
     }
 }
 
@@ -58,7 +47,8 @@ impl Policy for Service {
         self.member.raft().read_barrier().await.map_err(status::raft)?;
         let mut quotas = self.member.read_store(Store::quotas).await?;
         let policy = self.member.store().policy();
-        let mut user_limits: Vec<pb::UserLimit> = policy.user_limits().cloned().collect();
+        let limits = policy.rules(Kind::Limit).iter().filter(|(user, _)| *user != DEFAULT_USER);
+        let mut user_limits: Vec<_> = limits.map(|(user, maxima)| v1::limit(user, *maxima)).collect();
         let permit = self.member.authorize(&credentials, |caller, auth| {
             if caller.check_admin(auth).is_err() {
                 quotas
@@ -75,23 +65,8 @@ impl Policy for Service {
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<UpdateResponse>, Status> {
         let (credentials, UpdateRequest { changes }) = Credentials::split(request);
         changes.iter().try_for_each(validate)?;
-        self.member.raft().read_barrier().await.map_err(status::raft)?;
-        let caller = self.member.identify(&credentials).await?;
-        caller.check_admin(&self.member.store().auth()).map_err(status::auth)?;
-        let policy = self.member.store().policy();
-        // Even an entry without effect would stop a member that is too old.
-        if policy.updated(changes.clone()) == *policy {
-            return Ok(Response::new(UpdateResponse {}));
-        }
-        // No such member can run while there are rules, so later changes only need a quorum.
-        if policy.is_empty() {
-            let obstacles = self.obstacles().await.join("; ");
-            if !obstacles.is_empty() {
-                let message = format!("etcdserver: can't set quotas, limits or leader priorities: {obstacles}");
-                return Err(Status::failed_precondition(message));
-            }
-        }
-        self.member.raft().update_policy(caller, changes).await.map_err(status::raft)?;
+        let caller = self.check_admin(&credentials).await?;
+        update::propose(&self.member, caller, Update { changes, ..Update::default() }, None).await?;
         Ok(Response::new(UpdateResponse {}))
     }
 }

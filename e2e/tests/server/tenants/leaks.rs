@@ -1,0 +1,122 @@
+//! A user that leaks watchers, leases or connections can't take those of others.
+
+use std::time::Duration;
+
+use etcd_client::{Client, ConnectOptions, WatchStream};
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::wait::{self, Check};
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::{AuthenticateRequest, PutRequest, RequestOp, TxnRequest, request_op};
+
+use super::quotas::Etcdctl;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn start(members: usize) -> (Cluster, Etcdctl) {
+    let cluster = Cluster::builder(Flavour::Quorate, members).flag("--bcrypt-cost=4").start().await.unwrap();
+    let root = add_users(&cluster).await;
+    (cluster, root)
+}
+
+/// Adds the users `a` and `b`, who may use the key `k`. Returns root's etcdctl.
+async fn add_users(cluster: &Cluster) -> Etcdctl {
+    let ctl = Etcdctl::new(cluster, 0);
+    ctl.ok("role add k").await;
+    ctl.ok("role grant-permission k readwrite k").await;
+    for name in ["a", "b", "root"] {
+        ctl.ok(&format!("user add {name}:{name}")).await;
+        ctl.ok(&format!("user grant-role {name} k")).await;
+    }
+    ctl.ok("auth enable").await;
+    ctl.user("root")
+}
+
+async fn log_in(cluster: &Cluster, at: usize, name: &str) -> Result<Client, etcd_client::Error> {
+    Client::connect(&cluster.endpoints()[at..=at], Some(ConnectOptions::new().with_user(name, name))).await
+}
+
+/// The error is the cancel reason.
+async fn watch(client: &mut Client) -> Result<WatchStream, String> {
+    let mut stream = client.watch("k", None).await.unwrap();
+    let response = stream.message().await.unwrap().unwrap();
+    if response.canceled() { Err(response.cancel_reason().to_owned()) } else { Ok(stream) }
+}
+
+#[tokio::test]
+async fn default_limit_applies_to_each_user_but_root() {
+    let (cluster, root) = start(2).await;
+    root.ok("limit set --default --max-watchers 1 --max-leases 1 --max-connections 1").await;
+    root.ok("limit set b --max-watchers 2 --max-leases 2 --max-connections 2").await;
+    let (mut clients, mut streams) = (Vec::new(), Vec::new());
+    for (name, allowed) in [("a", 1), ("b", 2), ("root", 3)] {
+        for _ in 0..allowed {
+            let mut client = log_in(&cluster, 0, name).await.unwrap();
+            client.lease_grant(600, None).await.unwrap();
+            streams.push(watch(&mut client).await.unwrap());
+            clients.push(client);
+        }
+        if name != "root" {
+            let rule = |maximum| format!("the limit for {name:?} has max-{maximum} {allowed}");
+            assert!(watch(clients.last_mut().unwrap()).await.unwrap_err().contains(&rule("watchers")));
+            Etcdctl::new(&cluster, 0).user(name).fails("get k", &rule("connections")).await;
+            Etcdctl::new(&cluster, 1).user(name).fails("lease grant 600", &rule("leases")).await;
+        }
+    }
+
+    drop((clients, streams));
+    let connect = async || Ok(Check::from_result(log_in(&cluster, 0, "a").await));
+    watch(&mut wait::until("a free connection", TIMEOUT, connect).await.unwrap()).await.unwrap();
+}
+
+#[tokio::test]
+async fn disconnect_ends_streams_of_one_user_on_all_members() {
+    let (mut cluster, root) = start(3).await;
+    cluster.member(2).terminate().await.unwrap();
+    let mut streams = Vec::new();
+    for (at, name) in [(0, "a"), (1, "a"), (1, "b")] {
+        streams.push(watch(&mut log_in(&cluster, at, name).await.unwrap()).await.unwrap());
+    }
+    Etcdctl::new(&cluster, 0).user("a").fails("limit disconnect b", "permission denied").await;
+    let output = root.run("limit disconnect a").await;
+    assert!(output.code == 1 && output.stderr.contains("may still be connected to m2"), "{output:?}");
+    let mut other = streams.pop().unwrap();
+    for mut stream in streams {
+        tokio::time::timeout(TIMEOUT, stream.message()).await.unwrap().unwrap_err();
+    }
+    root.ok("put k v").await;
+    assert_eq!(other.message().await.unwrap().unwrap().events().len(), 1);
+}
+
+#[tokio::test]
+async fn root_connects_while_another_user_has_all_connections() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--bcrypt-cost=4").prepare().unwrap();
+    cluster.member(0).wrap(&["prlimit", "--nofile=320"]);
+    cluster.launch_all().await.unwrap();
+    let root = add_users(&cluster).await;
+    let mut clients = Vec::new();
+    for _ in 0..150 {
+        clients.push(tokio::time::timeout(TIMEOUT, log_in(&cluster, 0, "a")).await.unwrap().unwrap());
+    }
+    assert!(root.json("limit disconnect a").await["connections"].as_u64().unwrap() < 150);
+}
+
+#[tokio::test]
+async fn only_undo_of_root_is_exempt_from_quota() {
+    let (cluster, root) = start(1).await;
+    root.ok("quota set k --max-keys 0").await;
+    let url = cluster.members()[0].client_url();
+    for (name, expected) in [("a", Some(tonic::Code::ResourceExhausted)), ("root", None)] {
+        let login = AuthenticateRequest { name: name.into(), password: name.into() };
+        let token =
+            AuthClient::connect(url.clone()).await.unwrap().authenticate(login).await.unwrap().into_inner().token;
+        let put = request_op::Request::RequestPut(PutRequest { key: "k".into(), ..Default::default() });
+        let mut undo =
+            tonic::Request::new(TxnRequest { success: vec![RequestOp { request: Some(put) }], ..Default::default() });
+        undo.metadata_mut().insert("token", token.parse().unwrap());
+        undo.metadata_mut().insert("quorate-undo", "true".parse().unwrap());
+        let result = KvClient::connect(url.clone()).await.unwrap().txn(undo).await;
+        assert_eq!(result.err().map(|status| status.code()), expected);
+    }
+}

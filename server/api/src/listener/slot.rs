@@ -1,0 +1,79 @@
+//! Limits the number of connections, and keeps room for root.
+//!
+//! A connection's user is unknown until its first request. So at the limit, anybody gets a spare slot, but only root
+//! can keep it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorate_activity::open::Connection;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const SPARE_SLOTS: usize = 32;
+/// Time for the TLS handshake and the login.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The spare slots. Clones share them.
+#[derive(Clone)]
+pub struct Spare {
+    permits: Arc<Semaphore>,
+    has_auth: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl Spare {
+    pub fn new(has_auth: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { permits: Arc::new(Semaphore::new(SPARE_SLOTS)), has_auth: Arc::new(has_auth) }
+    }
+}
+
+pub(super) struct Slot {
+    permit: OwnedSemaphorePermit,
+    regular: Arc<Semaphore>,
+}
+
+impl Slot {
+    pub async fn acquire(regular: &Arc<Semaphore>, spare: Option<&Spare>) -> Option<Self> {
+        let spare = async { spare.filter(|spare| (spare.has_auth)())?.permits.clone().acquire_owned().await.ok() };
+        let permit = tokio::select! {
+            biased;
+            permit = regular.clone().acquire_owned() => permit.ok()?,
+            Some(permit) = spare => permit,
+        };
+        Some(Self { permit, regular: regular.clone() })
+    }
+
+    /// Holds the slot, and returns only if the connection must be closed.
+    pub async fn hold(mut self, connection: &Connection) {
+        if !Arc::ptr_eq(self.permit.semaphore(), &self.regular) {
+            let is_root = async {
+                tokio::time::sleep(LOGIN_TIMEOUT).await;
+                connection.has_root.load(Ordering::Relaxed)
+            };
+            tokio::select! {
+                Ok(permit) = self.regular.clone().acquire_owned() => drop(std::mem::replace(&mut self.permit, permit)),
+                false = is_root => return,
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn spare_slot_is_kept_only_by_root_or_until_a_regular_one_is_free() {
+        for (is_root, freed, is_closed) in [(false, 0, true), (true, 0, false), (false, 1, false)] {
+            let (regular, connection) = (Arc::new(Semaphore::new(0)), Connection::default());
+            assert!(Slot::acquire(&regular, Some(&Spare::new(|| false))).now_or_never().is_none());
+            let slot = Slot::acquire(&regular, Some(&Spare::new(|| true))).await.unwrap();
+            connection.has_root.store(is_root, Ordering::Relaxed);
+            regular.add_permits(freed);
+            assert_eq!(tokio::time::timeout(2 * LOGIN_TIMEOUT, slot.hold(&connection)).await.is_ok(), is_closed);
+        }
+    }
+}

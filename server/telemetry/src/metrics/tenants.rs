@@ -1,0 +1,50 @@
+//! Quotas and user limits.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+
+use super::families::{Builder, Labels};
+
+#[derive(Clone, Default)]
+pub struct Tenants {
+    pub rate_limited: Counter,
+    refusals: Family<Labels<2>, Counter>,
+    quota_usage: Family<Labels<2>, Gauge>,
+    quota_maximum: Family<Labels<2>, Gauge>,
+}
+
+impl Tenants {
+    pub(super) fn new(b: &mut Builder) -> Self {
+        Self {
+            rate_limited: b.counter("quorate_server_rate_limited_requests_total", "Requests refused by a user's limit"),
+            refusals: b.counters("quorate_rule_refusals_total", "Requests refused, by prefix or user, and maximum"),
+            quota_usage: b.gauges("quorate_quota_usage", "Usage of the fullest quotas, by prefix and maximum"),
+            quota_maximum: b.gauges("quorate_quota_maximum", "The maxima of quorate_quota_usage"),
+        }
+    }
+
+    pub fn count_refusal(&self, subject: &[u8], maximum: &str) {
+        self.refusals.get_or_create(&labels(subject, maximum)).inc();
+    }
+
+    /// Replaces the reported quotas. Each is given as its prefix, the name of a maximum, the usage and the maximum.
+    pub fn set_quotas<'a>(&self, quotas: impl Iterator<Item = (&'a [u8], &'a str, u64, u64)>) {
+        self.quota_usage.clear();
+        self.quota_maximum.clear();
+        for (prefix, name, usage, maximum) in quotas {
+            for (family, value) in [(&self.quota_usage, usage), (&self.quota_maximum, maximum)] {
+                family.get_or_create(&labels(prefix, name)).set(value.try_into().unwrap_or(i64::MAX));
+            }
+        }
+    }
+}
+
+/// Percent-encodes the subject, because prometheus-client doesn't escape label values.
+fn labels(subject: &[u8], maximum: &str) -> Labels<2> {
+    let encode = |&byte: &u8| match byte.is_ascii_graphic() && !b"\"\\%".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    [("subject", subject.iter().map(encode).collect()), ("maximum", maximum.to_owned())]
+}
