@@ -89,4 +89,27 @@ spec:
           annotations:
             summary: "The last restore drill of {{ "{{ $labels.namespace }}/{{ $labels.cluster }}" }} failed"
             {{- include "operator.runbook" (list . "docs/operator/runbooks.md#quoraterehearsalfailed") | nindent 12 }}
+    - name: quorate-members
+      rules:
+        - alert: QuorateQuotaNearlyFull
+          expr: label_replace(max by (namespace, quorate_io_cluster, subject, maximum) (quorate_quota_usage / (quorate_quota_maximum > 0)) > 0.9, "cluster", "$1", "quorate_io_cluster", "(.+)")
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ "The quota for '{{ $labels.subject }}' in {{ $labels.namespace }}/{{ $labels.cluster }} is near its {{ $labels.maximum }}" }}"
+            {{- include "operator.runbook" (list . "docs/operator/runbooks.md#quoratequotanearlyfull") | nindent 12 }}
+        - alert: QuorateRuleRefuses
+          expr: label_replace(sum by (namespace, quorate_io_cluster, subject, maximum) (rate(quorate_rule_refusals_total[5m])) > 0, "cluster", "$1", "quorate_io_cluster", "(.+)")
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ "{{ $labels.namespace }}/{{ $labels.cluster }} refuses requests because '{{ $labels.subject }}' has reached its {{ $labels.maximum }}" }}"
+            {{- include "operator.runbook" (list . "docs/operator/runbooks.md#quoraterulerefuses") | nindent 12 }}
+        - alert: QuorateAuditStalled
+          expr: label_replace(max by (namespace, quorate_io_cluster, pod) (quorate_audit_stalled) == 1, "cluster", "$1", "quorate_io_cluster", "(.+)")
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ "{{ $labels.namespace }}/{{ $labels.pod }} can't write its audit log" }}"
+            {{- include "operator.runbook" (list . "docs/operator/runbooks.md#quorateauditstalled") | nindent 12 }}
 {{- end }}

@@ -302,6 +302,8 @@ mod tests {
         other.cancel(0).await;
         assert!(other.next().await.canceled);
         assert!(!other.create(single_key("a")).await.canceled);
+        assert!(!other.create(single_key("root")).await.canceled);
+        assert!(member.watch().await.create(single_key("root")).await.canceled);
     }
 
     #[tokio::test]

@@ -30,7 +30,11 @@ impl Authorizer for NoSecrets {
             Err(Status::permission_denied("etcdserver: permission denied"))
         } else {
             let range = KeyRange { access: Access::Read, key: key.to_vec().into(), range_end: Default::default() };
-            Ok(super::Admitted { top: Top::default().watcher(&Arc::default(), &range), permit: None, is_root: false })
+            Ok(super::Admitted {
+                top: Top::default().watcher(&Arc::default(), &range),
+                permit: None,
+                is_root: key == b"root",
+            })
         }
     }
 
