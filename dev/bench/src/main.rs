@@ -22,6 +22,7 @@ mod report;
 mod restore;
 mod rolling_swap;
 mod side_by_side;
+mod soak;
 mod surface_marks;
 mod takeover;
 mod tenants;
@@ -72,6 +73,7 @@ enum Bench {
     Restore(restore::Arguments),
     RollingSwap(rolling_swap::Arguments),
     SideBySide(side_by_side::Arguments),
+    Soak(soak::Arguments),
     Takeover(takeover::Arguments),
     Tenants(tenants::Arguments),
     SurfaceMarks(surface_marks::Arguments),
@@ -114,6 +116,7 @@ impl Bench {
             | Self::Restore(_)
             | Self::RollingSwap(_)
             | Self::SideBySide(_)
+            | Self::Soak(_)
             | Self::Takeover(_)
             | Self::Tenants(_)
             | Self::SurfaceMarks(_) => Builder::new_current_thread(),
@@ -164,6 +167,7 @@ impl Bench {
             Self::SideBySide(arguments) => {
                 side_by_side::measure(&arguments, &PUTS_AND_RANGES, "A request is a put or a range.").await
             }
+            Self::Soak(arguments) => soak::measure(&arguments).await,
             Self::SurfaceMarks(arguments) => surface_marks::measure(&arguments).await,
         }
     }
