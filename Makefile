@@ -35,8 +35,8 @@ DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 test: override GROUPS := $(or $(GROUPS),in-process simulation-basic processes-basic)
 test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
-# One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store, soak,
-# capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale and backup-marks.
+# One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store,
+# soak, capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale and backup-marks.
 BENCH ?= side-by-side
 
 .PHONY: build pgo images run demo test test-all verify advisories fix compatibility docs pictures cargo

@@ -181,8 +181,9 @@ fn collect(value: &Value, expressions: &mut Vec<String>) {
 /// Returns the metrics that an expression uses.
 fn metric_names(expression: &str) -> impl Iterator<Item = String> {
     let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let metrics = words
-        .filter(|word| ["etcd_", "grpc_server_", "process_", "quorate_"].iter().any(|start| word.starts_with(start)));
+    let metrics = words.filter(|word| {
+        ["etcd_", "grpc_server_", "process_", "quorate_response_"].iter().any(|start| word.starts_with(start))
+    });
     metrics.map(str::to_owned)
 }
 

@@ -13,6 +13,13 @@ pub(crate) fn is_complete(kind: Kind, subject: &[u8], maxima: Maxima) -> bool {
     (kind, subject) != (Kind::Limit, DEFAULT_USER) && maxima.iter().all(|(maximum, _)| maximum.is_v1())
 }
 
+pub fn supported_part(mut rule: Rule) -> Option<Rule> {
+    for maximum in Maximum::all(rule.kind()).filter(|maximum| !maximum.is_v1()) {
+        rule.maxima.remove(maximum.name());
+    }
+    is_complete(rule.kind(), &rule.subject, Maxima::default()).then_some(rule)
+}
+
 /// Returns changes with the same effect on `policy` as `edits`, if there are any.
 pub fn changes(policy: &Policy, edits: &[Edit]) -> Option<Vec<pb::Change>> {
     let edited = policy.updated(&[], edits);

@@ -17,6 +17,9 @@ pub struct Connection {
     pub abort: CancellationToken,
     /// Closes it after its running requests.
     pub drain: CancellationToken,
+    /// Whether it is above the member's limit, so that only root may use it.
+    pub is_spare: AtomicBool,
+    pub has_request: AtomicBool,
     pub has_root: AtomicBool,
     /// The auth token of the last admitted request, or `Some(None)` if that had only a certificate.
     pub last_token: Mutex<Option<Option<Vec<u8>>>>,
@@ -26,6 +29,17 @@ pub struct Connection {
 impl Connection {
     pub fn new(drain: CancellationToken) -> Self {
         Self { drain, ..Self::default() }
+    }
+
+    pub fn has_user(&self, name: &str) -> bool {
+        self.users.lock().contains_key(name)
+    }
+
+    /// Closes a refused connection, unless it has other users, as a proxy's does.
+    pub fn drain_if_unused(&self) {
+        if self.users.lock().is_empty() {
+            self.drain.cancel();
+        }
     }
 }
 
@@ -64,10 +78,15 @@ impl Registry {
         Ok(Permit { registry: self.clone(), user: name.clone(), connection: None })
     }
 
-    /// A refused connection is closed, unless it has other users, as a proxy's does.
+    /// Checks that a user may have another connection.
+    pub fn check_connection(&self, name: &str, limits: &Maxima) -> Result<(), Refusal> {
+        let open = self.users.lock().get(name).map_or(0, |user| user.connections.len());
+        check(name, limits, Maximum::Connections, open as u64)
+    }
+
     pub fn admit_connection(
         self: &Arc<Self>,
-        name: &Arc<str>,
+        name: &str,
         limits: &Maxima,
         connection: &Connection,
     ) -> Result<(), Refusal> {
@@ -75,17 +94,12 @@ impl Registry {
         if permits.contains_key(name) {
             return Ok(());
         }
-        let mut users = self.users.lock();
-        let open = &mut users.entry(name.clone()).or_default().connections;
-        if let Err(refusal) = check(name, limits, Maximum::Connections, open.len() as u64) {
-            if permits.is_empty() {
-                connection.drain.cancel();
-            }
-            return Err(refusal);
-        }
+        let (user, mut users) = (Arc::<str>::from(name), self.users.lock());
+        let open = &mut users.entry(user.clone()).or_default().connections;
+        check(name, limits, Maximum::Connections, open.len() as u64)?;
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         open.insert(id, connection.abort.clone());
-        permits.insert(name.clone(), Permit { registry: self.clone(), user: name.clone(), connection: Some(id) });
+        permits.insert(user.clone(), Permit { registry: self.clone(), user, connection: Some(id) });
         Ok(())
     }
 
@@ -123,11 +137,12 @@ mod tests {
     #[test]
     fn connection_counts_once_for_each_user_and_leaves_nothing_behind() {
         let (registry, limits) = (Arc::<Registry>::default(), Maxima::from_iter([(Maximum::Connections, 1)]));
-        let admits = |name: &str, connection| registry.admit_connection(&name.into(), &limits, connection).is_ok();
+        let admits = |name: &str, connection| registry.admit_connection(name, &limits, connection).is_ok();
         let connections: [Connection; 3] = Default::default();
         let [own, shared, refused] = &connections;
         assert!(admits("a", own) && admits("a", own) && admits("b", shared));
         assert!(!admits("a", shared) && !admits("a", refused));
+        connections.iter().for_each(Connection::drain_if_unused);
         assert_eq!(connections.each_ref().map(|connection| connection.drain.is_cancelled()), [false, false, true]);
         assert_eq!([Some(own), Some(shared)].map(|except| registry.disconnect("a", except)), [0, 1]);
         assert_eq!(connections.each_ref().map(|connection| connection.abort.is_cancelled()), [true, false, false]);

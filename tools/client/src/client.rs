@@ -44,6 +44,8 @@ pub struct Client {
     max_recv_bytes: usize,
     /// Whether to suppress the warnings about failed RPC attempts.
     is_quiet: bool,
+    /// See [`Connection::is_undo`].
+    pub is_undo: bool,
 }
 
 /// User name and password with which to request a token.
@@ -95,6 +97,7 @@ impl Client {
             max_request_bytes,
             max_recv_bytes,
             is_quiet: false,
+            is_undo: false,
         };
         match Credentials::from_flags(globals) {
             None => {}
@@ -268,7 +271,13 @@ impl Client {
     async fn connection_until(&mut self, require_leader: bool, deadline: Instant) -> Result<Connection, Error> {
         let channel = self.connect_until(deadline).await?;
         let token = self.token.clone();
-        Ok(Connection { token, require_leader, max_response_bytes: self.max_recv_bytes, ..Connection::new(channel) })
+        Ok(Connection {
+            token,
+            require_leader,
+            is_undo: self.is_undo,
+            max_response_bytes: self.max_recv_bytes,
+            ..Connection::new(channel)
+        })
     }
 
     /// Returns the current channel, or connects to the first endpoint that accepts. If all endpoints refuse, retries

@@ -54,21 +54,21 @@ pub async fn idle_cpu(cluster: &mut Cluster) -> Result<f64, Error> {
 /// Returns the size of a member's data directory in MiB.
 pub fn data_dir_mib(cluster: &Cluster) -> Result<f64, Error> {
     let dir = cluster.members().iter().map(|member| member.data_dir()).next().unwrap_or_default();
-    let bytes = allocated_bytes(&dir).map_err(Error::io(format!("measuring {}", dir.display())))?;
-    Ok(bytes as f64 / MIB)
+    Ok(allocated_bytes(&dir)?.iter().sum::<u64>() as f64 / MIB)
 }
 
-/// Returns the directory's disk usage. Counts blocks rather than file lengths, because files may be preallocated or
-/// sparse.
-fn allocated_bytes(dir: &Path) -> std::io::Result<u64> {
+/// Returns each file's disk usage. Counts blocks rather than file lengths, because files may be preallocated or sparse.
+pub fn allocated_bytes(dir: &Path) -> Result<Vec<u64>, Error> {
     use std::os::unix::fs::MetadataExt;
-    let mut sum = 0;
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        sum += if metadata.is_dir() { allocated_bytes(&entry.path())? } else { metadata.blocks() * 512 };
+    let mut sizes = Vec::new();
+    for entry in std::fs::read_dir(dir).map_err(Error::io(format!("measuring {}", dir.display())))?.flatten() {
+        // A running member may have deleted the entry meanwhile.
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => sizes.extend(allocated_bytes(&entry.path()).unwrap_or_default()),
+            metadata => sizes.extend(metadata.map(|file| file.blocks() * 512)),
+        }
     }
-    Ok(sum)
+    Ok(sizes)
 }
 
 /// Times a count-only range of all keys, in seconds. Fails unless the count equals `keys`.

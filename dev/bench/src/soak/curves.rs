@@ -1,8 +1,6 @@
 //! What a soak measures, and whether it levels off.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_e2e::Error;
@@ -10,6 +8,7 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::resource_usage::ResourceUsage;
 
 use super::churn::Outcomes;
+use crate::driver::figures::allocated_bytes;
 use crate::report::plot::Panel;
 use crate::report::statistics::{median, percentile};
 
@@ -36,7 +35,7 @@ pub fn sample(cluster: &mut Cluster, outcomes: &Outcomes, interval: Duration) ->
     let mut largest = Sample::default();
     for at in 0..cluster.members().len() {
         let pid = cluster.member(at).running()?.pid();
-        let (usage, files) = (ResourceUsage::from_pid(pid)?, allocated_bytes(&cluster.member(at).data_dir()));
+        let (usage, files) = (ResourceUsage::from_pid(pid)?, allocated_bytes(&cluster.member(at).data_dir())?);
         let descriptors =
             fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())).map_err(Error::io("listing descriptors"))?;
         let values = [
@@ -52,14 +51,6 @@ pub fn sample(cluster: &mut Cluster, outcomes: &Outcomes, interval: Duration) ->
         largest = std::array::from_fn(|curve| largest[curve].max(values[curve]));
     }
     Ok(largest)
-}
-
-/// Returns a size for each file. The member may delete some meanwhile.
-fn allocated_bytes(path: &Path) -> Vec<u64> {
-    match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().flat_map(|entry| allocated_bytes(&entry.path())).collect(),
-        Err(_) => Vec::from_iter(fs::metadata(path).map(|file| file.blocks() * 512)),
-    }
 }
 
 /// `samples` has those of etcd, and then those of Quorate.

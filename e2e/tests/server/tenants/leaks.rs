@@ -9,6 +9,7 @@ use quorate_e2e::wait::{self, Check};
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{AuthenticateRequest, PutRequest, RequestOp, TxnRequest, request_op};
+use tonic::Code;
 
 use super::quotas::Etcdctl;
 
@@ -60,7 +61,13 @@ async fn default_limit_applies_to_each_user_but_root() {
         if name != "root" {
             let rule = |maximum| format!("the limit for {name:?} has max-{maximum} {allowed}");
             assert!(watch(clients.last_mut().unwrap()).await.unwrap_err().contains(&rule("watchers")));
-            Etcdctl::new(&cluster, 0).user(name).fails("get k", &rule("connections")).await;
+            let Err(etcd_client::Error::GRpcStatus(refusal)) = log_in(&cluster, 0, name).await else {
+                panic!("{name}")
+            };
+            assert!(
+                refusal.code() == Code::Unavailable && refusal.message().contains(&rule("connections")),
+                "{refusal}"
+            );
             Etcdctl::new(&cluster, 1).user(name).fails("lease grant 600", &rule("leases")).await;
         }
     }
@@ -96,10 +103,12 @@ async fn root_connects_while_another_user_has_all_connections() {
     cluster.launch_all().await.unwrap();
     let root = add_users(&cluster).await;
     let mut clients = Vec::new();
-    for _ in 0..150 {
-        clients.push(tokio::time::timeout(TIMEOUT, log_in(&cluster, 0, "a")).await.unwrap().unwrap());
+    while let Ok(client) = tokio::time::timeout(TIMEOUT, log_in(&cluster, 0, "a")).await.unwrap() {
+        clients.push(client);
     }
-    assert!(root.json("limit disconnect a").await["connections"].as_u64().unwrap() < 150);
+    let _silent =
+        Vec::from_iter((0..300).map(|_| std::net::TcpStream::connect(cluster.members()[0].endpoint()).unwrap()));
+    assert_eq!(root.json("--dial-timeout=30s limit disconnect a").await["connections"], clients.len());
 }
 
 #[tokio::test]
@@ -107,7 +116,7 @@ async fn only_undo_of_root_is_exempt_from_quota() {
     let (cluster, root) = start(1).await;
     root.ok("quota set k --max-keys 0").await;
     let url = cluster.members()[0].client_url();
-    for (name, expected) in [("a", Some(tonic::Code::ResourceExhausted)), ("root", None)] {
+    for (name, expected) in [("a", Some(Code::ResourceExhausted)), ("root", None)] {
         let login = AuthenticateRequest { name: name.into(), password: name.into() };
         let token =
             AuthClient::connect(url.clone()).await.unwrap().authenticate(login).await.unwrap().into_inner().token;

@@ -83,18 +83,21 @@ async fn concurrent_sets_through_all_members_take_effect() {
 }
 
 #[tokio::test]
-async fn full_quota_admits_compactor_while_a_member_is_down() {
+async fn full_quota_admits_compactor_unless_a_member_may_be_too_old() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     cluster.transfer_leadership(0).await.unwrap();
-    Etcdctl::new(&cluster, 0).ok("quota set c --max-keys 0").await;
-    cluster.member(2).kill().unwrap();
-    let mut client = cluster.members()[1].client().await.unwrap();
+    let (ctl, mut client) = (Etcdctl::new(&cluster, 0), cluster.members()[1].client().await.unwrap());
     let put = |key| TxnOp::put(key, "22", None);
-    client.txn(Txn::new().and_then([put("compact_rev_key")])).await.unwrap();
-    client.txn(Txn::new().and_then([put("compact_rev_key"), put("c")])).await.unwrap_err();
-    cluster.launch(2).unwrap();
-    cluster.member(2).ready().await.unwrap();
-    assert_eq!(Etcdctl::new(&cluster, 2).ok("get c --prefix").await, "compact_rev_key\n22\n");
+    for (maximum, proves_upgrade) in [("history", false), ("db", true)] {
+        ctl.ok(&format!("quota set c --max-keys 0 --max-{maximum}-bytes 0")).await;
+        client.txn(Txn::new().and_then([put("compact_rev_key"), put("c/compact_rev_key")])).await.unwrap();
+        client.txn(Txn::new().and_then([put("compact_rev_key"), put("c")])).await.unwrap_err();
+        cluster.member(2).kill().unwrap();
+        assert_eq!(client.txn(Txn::new().and_then([put("compact_rev_key")])).await.is_ok(), proves_upgrade);
+        cluster.launch(2).unwrap();
+        cluster.member(2).ready().await.unwrap();
+    }
+    cluster.check_hashes_match().await.unwrap();
 }
 
 #[tokio::test]

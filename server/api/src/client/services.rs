@@ -28,7 +28,7 @@ use tonic::Status;
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
-use super::hook::{Hooked, open};
+use super::hook::{Hooked, delayed, open};
 use super::kv::read_timer::ReadTimer;
 use super::kv::{self, large};
 use super::member::Member;
@@ -157,11 +157,14 @@ impl Services {
         let context = span.as_ref().map(RpcSpan::context);
         let tracker = RpcTracker::start(&self.metrics, rpc, span);
         let admitted = check_timeout(request.headers())
-            .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)))
-            .and_then(|()| open::admit_request(&self.member, &request));
+            .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));
         if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
             tracker.finish(refused.code());
             return Box::pin(std::future::ready(Ok(refused.into_http())));
+        }
+        if let Err(refused) = open::admit_request(&self.member, &request) {
+            tracker.finish(refused.code());
+            return delayed(refused).map(|refused| Ok(refused.into_http())).boxed();
         }
         let request = tracker.on_request(request);
         let service =

@@ -11,7 +11,8 @@ use quorate_activity::open::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const SPARE_SLOTS: usize = 32;
-/// Time for the TLS handshake and the login.
+/// Short, because root queues behind leaked clients, which reconnect and stay silent.
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(500);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The spare slots. Clones share them.
@@ -47,13 +48,19 @@ impl Slot {
     pub async fn hold(mut self, connection: &Connection) {
         if !Arc::ptr_eq(self.permit.semaphore(), &self.regular) {
             let is_root = async {
-                tokio::time::sleep(LOGIN_TIMEOUT).await;
+                connection.is_spare.store(true, Ordering::Relaxed);
+                tokio::time::sleep(SILENCE_TIMEOUT).await;
+                if connection.has_request.load(Ordering::Relaxed) {
+                    tokio::time::sleep(LOGIN_TIMEOUT - SILENCE_TIMEOUT).await;
+                }
                 connection.has_root.load(Ordering::Relaxed)
             };
             tokio::select! {
+                biased;
                 Ok(permit) = self.regular.clone().acquire_owned() => drop(std::mem::replace(&mut self.permit, permit)),
                 false = is_root => return,
             }
+            connection.is_spare.store(false, Ordering::Relaxed);
         }
         std::future::pending().await
     }

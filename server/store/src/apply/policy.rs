@@ -1,6 +1,6 @@
 //! Applies policy updates, and checks requests against the policy.
 
-use quorate_policy::{Maximum, Policy, Refusal};
+use quorate_policy::{Maximum, Refusal};
 
 use super::{Outcome, Response, execution::Execution, lease};
 use crate::auth::Caller;
@@ -17,10 +17,8 @@ pub(super) fn update(exec: &mut Execution<'_>, Update { header, changes, edits }
         return Err(RequestError::PolicyTooLarge);
     }
     exec.write_meta(meta::POLICY, (!row.is_empty()).then_some(row));
-    // etcd and older releases drop an owner when they rewrite its row. So members agree on an owner only while a
-    // maximum has applied to it without interruption.
-    let is_limited = |policy: &Policy, user: &str| policy.limits(user, false)[Maximum::Leases].is_some();
-    for id in exec.state.leases.owned_by(|user| !(is_limited(&exec.state.policy, user) && is_limited(&policy, user))) {
+    // After a rollback, an older release would drop some owners, and the members would count differently.
+    for id in exec.state.leases.owned_by(|user| policy.limits(user, false)[Maximum::Leases].is_none()) {
         lease::remove_owner(exec, id);
     }
     exec.state.set_policy(policy);

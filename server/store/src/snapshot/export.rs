@@ -5,6 +5,7 @@ use prost::Message;
 use quorate_format::position::Position;
 use quorate_proto::membershippb::Attributes;
 
+use crate::lease::LeaseRow;
 use crate::policy::{Format, Policy, fence};
 use crate::{
     Store,
@@ -157,7 +158,13 @@ impl ExportView<'_> {
             row(Bucket::Cluster, POLICY_KEY, &[fence, &policy].concat())?;
         }
         copy(snapshot, Family::Key, Bucket::Key, &mut row)?;
-        copy(snapshot, Family::Lease, Bucket::Lease, &mut row)?;
+        try_scan(snapshot, Family::Lease, &[], None, |key, value| match LeaseRow::decode(value) {
+            // Some tools would keep the owner and others drop it, so restored members could disagree.
+            Ok(lease) if lease.owner.is_some() => {
+                row(Bucket::Lease, key, &LeaseRow { owner: None, ..lease }.encode_to_vec())
+            }
+            _ => row(Bucket::Lease, key, value),
+        })?;
         for (key, value) in &members.members {
             row(Bucket::Members, key, value)?;
         }

@@ -32,7 +32,8 @@ pub struct Options {
     /// Size in bytes of the ring buffer of recent events, including cached `prev_kv` values. Its oldest revision may
     /// exceed it. Nothing is buffered while there are no streams. Default 64 MiB.
     pub ring_bytes: usize,
-    /// Maximum number of watchers on this member. Default 1,000,000, or one for each 2 KiB of its memory.
+    /// Maximum number of watchers on this member. Each takes about 400 bytes. Default 1,000,000, or one per KiB of its
+    /// memory.
     pub max_watchers: usize,
     /// Maximum number of watchers on one stream. Default 250,000.
     pub max_watchers_per_stream: usize,
@@ -62,7 +63,7 @@ impl Options {
     pub fn for_memory_limit(limit_bytes: usize) -> Self {
         Self {
             ring_bytes: 64 << 20,
-            max_watchers: (limit_bytes >> 11).min(1_000_000),
+            max_watchers: (limit_bytes >> 10).min(1_000_000),
             max_watchers_per_stream: 250_000,
             history_readers: 2,
             chunk_bytes: 128 << 10,

@@ -167,7 +167,7 @@ fn oversized_policy_is_refused() {
     let mut subject = TestStore::in_memory();
     let quota = Quota { prefix: vec![b'a'; 512 << 10].into(), ..Default::default() };
     assert_eq!(subject.update(Change::SetQuota(quota)), Err(RequestError::PolicyTooLarge));
-    assert!(subject.store.policy().is_empty());
+    assert_eq!(subject.store.policy(), Default::default());
 }
 
 const KEY: &str = "[ab]{1,3}";

@@ -32,16 +32,17 @@ pub(crate) struct Cluster {
     /// Each RPC uses a clone, which shares the connection and auth token of the previous RPC.
     client: Rc<RefCell<Client>>,
     is_serializable: bool,
+    is_undo: bool,
 }
 
 impl Cluster {
     pub(crate) fn new(client: Client) -> Self {
-        Self { client: Rc::new(RefCell::new(client)), is_serializable: false }
+        Self { client: Rc::new(RefCell::new(client)), is_serializable: false, is_undo: false }
     }
 
     /// Returns a handle whose reads of keys are serializable: they need no quorum, but may be stale.
     pub(crate) fn serializable(&self) -> Self {
-        Self { client: self.client.clone(), is_serializable: true }
+        Self { is_serializable: true, ..self.clone() }
     }
 
     pub(crate) fn is_serializable(&self) -> bool {
@@ -101,7 +102,14 @@ impl Cluster {
 
     /// Returns a client for a stream, or for other endpoints.
     pub(crate) fn client(&self) -> Client {
-        self.client.borrow().clone()
+        let mut client = self.client.borrow().clone();
+        client.is_undo = self.is_undo;
+        client
+    }
+
+    /// Returns a handle with which root's writes are exempt from the quotas.
+    pub(crate) fn for_undo(&self) -> Self {
+        Self { is_undo: true, ..self.clone() }
     }
 
     /// Sends an RPC with the deadline from `--command-timeout`.

@@ -154,7 +154,7 @@ impl Restore {
         restored: &mut usize,
         skipped: &mut Skipped,
     ) -> Result<bool, Error> {
-        let (mut scan, started) = (self.scan(), Instant::now());
+        let (mut scan, started, cluster) = (self.scan(), Instant::now(), &cluster.for_undo());
         while let Some(batch) = scan.next_batch(|range| cluster.range(range)).await? {
             for kvs in self.restorable(cluster, batch, previewed, skipped).await?.chunks(CONCURRENT_WRITES) {
                 self.start = kvs[0].key.clone();

@@ -11,7 +11,7 @@ use quorate_store::auth::{AuthError, AuthStore, Caller, ROOT};
 use tonic::{Request, Response, Status};
 
 use super::credentials::Credentials;
-use crate::client::hook::open;
+use crate::client::hook::{delayed, open};
 use crate::client::member::Member;
 use crate::status;
 
@@ -125,9 +125,12 @@ impl Auth for Service {
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         let member = &self.member;
         let (credentials, request) = Credentials::split(request);
-        let name = request.name.as_str().into();
+        let name = request.name.clone();
+        if let Err(refusal) = open::check_login(member, &name, &credentials.remote) {
+            return Err(delayed(refusal).await);
+        }
         let token = member.authenticator().authenticate(request, member.raft(), member.store()).await?;
-        open::admit_login(member, &name, &credentials.remote)?;
+        open::admit_connection(member, &name, &credentials.remote)?;
         Ok(Response::new(pb::AuthenticateResponse { header: self.header(), token }))
     }
 

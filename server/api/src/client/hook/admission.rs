@@ -42,10 +42,14 @@ pub async fn admit(
             let refusal = exceeded.refusal(client.name());
             member.hook().count(&refusal);
             member.hook().metrics.rate_limited.inc();
-            tokio::time::sleep(REFUSAL_DELAY).await;
-            Err(status::with_rule(exceeded.status(cost), &refusal))
+            Err(delayed(status::with_rule(exceeded.status(cost), &refusal)).await)
         }
     }
+}
+
+pub async fn delayed(refusal: Status) -> Status {
+    tokio::time::sleep(REFUSAL_DELAY).await;
+    refusal
 }
 
 /// Returns `None` for a request that is never limited.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Instant;
 
+pub use admission::delayed;
 pub use effect::Effect;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::pipeline::{Pipeline, Renewal};
 use super::auth::Credentials;
 use super::decode_error;
-use super::hook::{Description, Effect, PendingCall};
+use super::hook::{Description, Effect, PendingCall, open};
 use super::kv::quota;
 use super::member::Member;
 use crate::status;
@@ -81,6 +81,7 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
 
 async fn authorize_renewal(member: &Member, credentials: &Credentials, id: i64) -> Result<(), Status> {
     let caller = member.identify(credentials).await?;
+    open::admit_connection(member, &caller.name, &credentials.remote)?;
     let registry = member.store().auth();
     // Any user or role may have changed since `identify`. An error would end the stream, with all its leases.
     let caller = member.authenticator().at_revision(credentials, caller, registry.revision());

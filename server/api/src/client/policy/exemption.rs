@@ -19,7 +19,10 @@ const MAX_REVISION_DIGITS: usize = 19;
 pub fn applies(member: &Member, credentials: &Credentials, request: &pb::InternalRaftRequest) -> bool {
     let Some(txn) = &request.txn else { return false };
     let precedes_compaction = txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
-        Some(Op::RequestPut(put)) => put.key == COMPACTION_KEY && put.value.len() <= MAX_REVISION_DIGITS,
+        // A proxy may have added its namespace.
+        Some(Op::RequestPut(put)) => {
+            put.key.ends_with(COMPACTION_KEY.as_bytes()) && put.value.len() <= MAX_REVISION_DIGITS
+        }
         other => matches!(other, Some(Op::RequestRange(_))),
     });
     // Only an administrator can compact.
@@ -27,13 +30,13 @@ pub fn applies(member: &Member, credentials: &Credentials, request: &pb::Interna
         && Caller::from_header(request.header.clone()).check_admin(&member.store().auth()).is_ok()
 }
 
-/// Returns `None` if a running member is too old. One that is down has to be upgraded before it can return.
+/// Returns `None` if a member may be too old.
 pub async fn propose(
     member: &Member,
     request: Box<pb::InternalRaftRequest>,
 ) -> Option<Result<apply::Response, consensus::Error>> {
     if member.store().policy().format() < Format::V2
-        && update::formats(member).await.iter().any(|(_, format)| format.is_some_and(|format| format < Format::V2))
+        && update::formats(member).await.iter().any(|(_, format)| *format < Some(Format::V2))
     {
         return None;
     }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use quorate_consensus::NO_MEMBER;
 use quorate_policy::{DEFAULT_USER, Edit, Kind, Rule, v1};
 use quorate_proto::tenants::tenants_client::TenantsClient;
@@ -20,6 +21,9 @@ use crate::client::auth::Credentials;
 use crate::client::insight::peers;
 use crate::client::member::Member;
 use crate::status;
+
+/// How long a disconnect spares the caller's own connection, which may be a proxy's.
+const RESPONSE_TIME: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl Tenants for Service {
@@ -68,9 +72,13 @@ impl Tenants for Service {
             return Err(Status::invalid_argument("etcdserver: a disconnect needs the name of a user"));
         }
         self.check_admin(&credentials).await?;
-        let own = self.member.hook().open.disconnect(&request.user, credentials.remote.connection.as_deref());
+        let caller = credentials.remote.connection.filter(|connection| connection.has_user(&request.user));
+        let own = self.member.hook().open.disconnect(&request.user, caller.as_deref()) + u64::from(caller.is_some());
         let rpc = |channel, request| async move { TenantsClient::new(channel).disconnect(request).await };
         let (responses, missing) = peers::call_channels(&self.member, request, Duration::ZERO, rpc).await;
+        if let Some(connection) = caller {
+            tokio::spawn(tokio::time::sleep(RESPONSE_TIME).map(move |()| connection.abort.cancel()));
+        }
         let connections = own + responses.iter().map(|response| response.connections).sum::<u64>();
         Ok(Response::new(DisconnectResponse { connections, missing }))
     }

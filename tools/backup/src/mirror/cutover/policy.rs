@@ -23,19 +23,21 @@ pub(in crate::mirror) async fn suspend(source: &Member, target: &Member) -> Resu
 
 /// Gives the target the source's current rules. Returns a warning if it can't apply them.
 pub(super) async fn copy(source: &Member, target: &Member) -> Result<Option<String>, Error> {
-    let changes: Vec<_> = read(source).await?.into_iter().flatten().map(replacement).collect();
-    if changes.is_empty() {
-        return Ok(None);
-    }
-    match update(target, changes).await {
-        Err(Error::Rpc { status, .. }) if matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition) => {
-            Ok(Some(
-                "the target lacks the source's quotas and user limits, because not all its members support them"
-                    .to_owned(),
-            ))
+    let rules = read(source).await?.unwrap_or_default();
+    let older = rules.iter().cloned().filter_map(v1::supported_part).collect();
+    for (rules, missing) in [(rules, None), (older, Some("the source's default limit and newer maxima"))] {
+        let edits: Vec<_> = rules.into_iter().map(replacement).collect();
+        match if edits.is_empty() { Ok(()) } else { update(target, edits).await } {
+            Err(Error::Rpc { status, .. })
+                if matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition) => {}
+            result => return result.map(|()| missing.map(warning)),
         }
-        result => result.map(|()| None),
     }
+    Ok(Some(warning("the source's quotas and user limits")))
+}
+
+fn warning(missing: &str) -> String {
+    format!("the target lacks {missing}, because not all its members support them")
 }
 
 /// Returns `None` for etcd and for releases without the Policy service.
