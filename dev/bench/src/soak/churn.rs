@@ -45,7 +45,7 @@ impl Churn {
 
     /// Counts failed requests and goes on, as Kubernetes does.
     pub async fn run(&self, rate: u16, compaction_interval: Duration) -> Infallible {
-        let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate.into());
+        let mut ticks = tokio::time::interval(Duration::from_secs(1) / u32::from(rate));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let numbers = stream::poll_fn(|cx| ticks.poll_tick(cx).map(Some)).enumerate();
         let writes = numbers.for_each_concurrent(MAX_WRITES_IN_FLIGHT, |(number, _)| async move {

@@ -68,23 +68,7 @@ async fn pods_keep_one_cluster_through_volume_loss_and_scaling() {
 #[tokio::test]
 #[ignore = "needs root, tools"]
 async fn pods_join_and_replace_lost_volume_while_dns_is_slow() {
-    let dir = tempfile::tempdir().unwrap();
-    let entrypoint = dir.path().join("entrypoint");
-    let mut cluster = chaos::Cluster::prepare(&"host-names".parse().unwrap(), &entrypoint).await.unwrap();
-    // The test's own address is the name server's.
-    let listener = TcpListener::bind((NAME_SERVER, 0)).await.unwrap();
-    let script = format!(
-        "#!/bin/sh\nexec {:?} statefulset etcd --namespace=here --credentials-dir={:?} --api-server=http://{} \
-         '--peer-url-pattern={}' -- \"$@\"",
-        Flavour::Quorate.etcd().unwrap(),
-        cluster.machines.dir(),
-        listener.local_addr().unwrap(),
-        cluster.peer_url(0).replace("m0", "m{ordinal}"),
-    );
-    std::fs::write(&entrypoint, script).unwrap();
-    std::fs::set_permissions(&entrypoint, PermissionsExt::from_mode(0o755)).unwrap();
-    std::fs::write(cluster.machines.dir().join("token"), "token").unwrap();
-    tokio::spawn(serve_scale(listener, Arc::new(3.into()), Arc::default()));
+    let mut cluster = pods_with_host_names(Arc::new(3.into())).await;
     cluster.name_server.set_latency(Some(Duration::from_secs(3)));
     cluster.bootstrap().await.unwrap();
 
@@ -247,6 +231,31 @@ async fn no_pod_serves_while_volumes_have_two_clusters() {
     set.delete_volumes(0..1);
     set.scale_up(3).await;
     set.assert_keys(&["old"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
+async fn slow_dns_does_not_hide_second_cluster() {
+    let replicas = Arc::new(AtomicUsize::new(3));
+    let mut cluster = pods_with_host_names(replicas.clone()).await;
+    cluster.bootstrap().await.unwrap();
+    for at in 0..3 {
+        cluster.kill(at).await.unwrap();
+    }
+    cluster.delete(0, cluster.members[0].data_dir()).await.unwrap();
+    replicas.store(1, Ordering::SeqCst);
+    cluster.start(0).unwrap();
+    cluster.wait_until_healthy(0).await.unwrap();
+    cluster.kill(0).await.unwrap();
+    replicas.store(3, Ordering::SeqCst);
+    (1..3).for_each(|at| cluster.start(at).unwrap());
+    cluster.wait_until_healthy(1).await.unwrap();
+
+    cluster.name_server.set_latency(Some(Duration::from_secs(3)));
+    cluster.start(0).unwrap();
+    let pod = &mut cluster.machines.member_mut(0).unwrap().process;
+    pod.wait_for_log("two clusters").await.unwrap();
+    assert!(!pod.log().rsplit_once("restarting local member").unwrap().1.contains("published local member"));
 }
 
 #[tokio::test]
@@ -551,6 +560,29 @@ impl StatefulSet {
     fn client_url(&self, ordinal: u8) -> String {
         format!("http://{}", address(ordinal, &self.client))
     }
+}
+
+/// Prepares three pods on machines of their own, with a name server.
+async fn pods_with_host_names(replicas: Arc<AtomicUsize>) -> chaos::Cluster {
+    let mut cluster =
+        chaos::Cluster::prepare(&"host-names".parse().unwrap(), &Flavour::Quorate.etcd().unwrap()).await.unwrap();
+    let entrypoint = cluster.machines.dir().join("entrypoint");
+    cluster.members.iter_mut().for_each(|member| member.binary = entrypoint.clone());
+    // The test's own address is the name server's.
+    let listener = TcpListener::bind((NAME_SERVER, 0)).await.unwrap();
+    let script = format!(
+        "#!/bin/sh\nexec {:?} statefulset etcd --namespace=here --credentials-dir={:?} --api-server=http://{} \
+         '--peer-url-pattern={}' -- \"$@\"",
+        cluster.server,
+        cluster.machines.dir(),
+        listener.local_addr().unwrap(),
+        cluster.peer_url(0).replace("m0", "m{ordinal}"),
+    );
+    std::fs::write(&entrypoint, script).unwrap();
+    std::fs::set_permissions(&entrypoint, PermissionsExt::from_mode(0o755)).unwrap();
+    std::fs::write(cluster.machines.dir().join("token"), "token").unwrap();
+    tokio::spawn(serve_scale(listener, replicas, Arc::default()));
+    cluster
 }
 
 fn address(ordinal: u8, port: &Port) -> SocketAddr {

@@ -190,7 +190,9 @@ async fn member_refuses_only_writes_while_its_audit_log_fails() {
     let records = search(&etcdctl(cluster.member(0)), &["--kind=write,lease", "--limit=10000"]).await;
     assert_has(&records, json!({"method": "LeaseGrant", "result": "OK"}));
     assert_has(&records, json!({"method": "Lock", "revision": 2}));
-    assert_has(&records, json!({"method": "Put", "revision": last}));
+    // Revision 3 is the release of the lock.
+    assert!(last > 3);
+    (4..=last).for_each(|revision| assert_has(&records, json!({"method": "Put", "revision": revision})));
 }
 
 #[tokio::test]

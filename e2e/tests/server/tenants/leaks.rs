@@ -1,10 +1,13 @@
 //! A user that leaks watchers, leases or connections can't take those of others.
 
+use std::path::Path;
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions, WatchStream};
+use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions, WatchStream};
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::tls_cluster::enable_mtls;
 use quorate_e2e::wait::{self, Check};
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -109,6 +112,33 @@ async fn root_connects_while_another_user_has_all_connections() {
     let _silent =
         Vec::from_iter((0..300).map(|_| std::net::TcpStream::connect(cluster.members()[0].endpoint()).unwrap()));
     assert_eq!(root.json("--dial-timeout=30s limit disconnect a").await["connections"], clients.len());
+}
+
+#[tokio::test]
+async fn limit_applies_to_cn_without_authentication_and_spares_administration() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare_secured().unwrap();
+    let mut ca = TestCa::new(cluster.dir(), "ca").unwrap();
+    let [app, root] = ["app", "root"].map(|name| ca.sign(name, &CertSpec::local(name)).unwrap());
+    let read = |path: &Path| std::fs::read(path).unwrap();
+    let trust = TlsOptions::new().ca_certificate(Certificate::from_pem(read(&ca.certificate())));
+    let [as_app, as_root] =
+        [&app, &root].map(|own| trust.clone().identity(Identity::from_pem(read(&own.cert), read(&own.key))));
+    enable_mtls(cluster.member(0), &root, &ca.certificate());
+    cluster.member(0).set_client_tls(as_root);
+    cluster.launch_all().await.unwrap();
+    cluster.member(0).set_client_tls(as_app);
+    let (member, ctl) = (&cluster.members()[0], Etcdctl::new(&cluster, 0));
+    let flags =
+        format!("--cacert={} --cert={} --key={}", ca.certificate().display(), app.cert.display(), app.key.display());
+
+    let mut leaking = member.client().await.unwrap();
+    let mut stream = watch(&mut leaking).await.unwrap();
+    ctl.ok(&format!("{flags} limit set app --max-connections 1 --max-leases 1")).await;
+    leaking.lease_grant(600, None).await.unwrap();
+    assert!(leaking.lease_grant(600, None).await.unwrap_err().to_string().contains("max-leases 1"));
+    assert!(member.client().await.unwrap().get("k", None).await.unwrap_err().to_string().contains("max-connections 1"));
+    ctl.ok(&format!("{flags} limit disconnect app")).await;
+    tokio::time::timeout(TIMEOUT, stream.message()).await.unwrap().unwrap_err();
 }
 
 #[tokio::test]
