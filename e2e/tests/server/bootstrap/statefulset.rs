@@ -254,7 +254,7 @@ async fn slow_dns_does_not_hide_second_cluster() {
     cluster.name_server.set_latency(Some(Duration::from_secs(3)));
     cluster.start(0).unwrap();
     let pod = &mut cluster.machines.member_mut(0).unwrap().process;
-    pod.wait_for_log("two clusters").await.unwrap();
+    pod.wait_for_log("this pod serves no clients").await.unwrap();
     assert!(!pod.log().rsplit_once("restarting local member").unwrap().1.contains("published local member"));
 }
 

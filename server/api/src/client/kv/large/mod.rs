@@ -197,6 +197,13 @@ mod tests {
         assert_eq!(trailers["grpc-status"], "0");
     }
 
+    #[test]
+    fn small_response_is_passed_through() {
+        let replies = [(10, 100), (1, LARGE_BYTES), (MANY_PAIRS + 1, 0)]
+            .map(|(count, bytes)| Reply::from(range(pairs(count, bytes))));
+        assert_eq!(replies.map(|reply| reply.is_large()), [false, true, true]);
+    }
+
     #[tokio::test]
     async fn large_response_round_trips_for_any_value_size() {
         for (count, value_bytes) in [(5_000, 100), (3, 200 << 10), (20_000, 8)] {
