@@ -64,7 +64,10 @@ impl<'a> PeerHttpClient<'a> {
     /// hide one.
     pub async fn get(self, url: &Url, path: &'static str) -> Option<Response<Bytes>> {
         if !url.is_unix() {
-            tokio::time::timeout(fetch::SLOW_PEER_TIMEOUT, self.dial.look_up(url.host())).await.ok()?.ok()?;
+            // A repeated call may start a second lookup, in case the first query was lost.
+            let lookup =
+                async { while tokio::time::timeout(self.timeout, self.dial.look_up(url.host())).await.is_err() {} };
+            tokio::time::timeout(fetch::SLOW_PEER_TIMEOUT, lookup).await.ok()?;
         }
         fetch::get(&self.dial.clone().with_resolution(Resolution::LastKnown), url.as_str(), path, self.timeout).await
     }
