@@ -81,8 +81,8 @@ impl Engine for MixedEngine {
             token_index_lag: 1,
             // By default, an etcd leader wouldn't clear a checkpoint when it renews the lease.
             lease_checkpoints: false,
-            // Each takes one of the 64 HTTP/1.1 connections to the leader.
-            concurrent_renewals: 32,
+            // Each takes an HTTP/1.1 connection to the leader. Half stay free for single renewals.
+            concurrent_renewals: crate::rafthttp::IDLE_CONNECTIONS_MAX as u32 / 2,
             policy: false,
             member_replacement: false,
             corruption_checks: false,

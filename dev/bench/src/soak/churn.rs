@@ -1,4 +1,4 @@
-//! A load like that of Kubernetes. The amount of live data stays the same, while key names, leases and connections change.
+//! A load like that of Kubernetes. The amount of live data is constant, while key names, leases and connections change.
 
 use std::cell::RefCell;
 use std::convert::Infallible;

@@ -3,7 +3,7 @@
 use super::File;
 
 /// Crates that all others may use.
-const LIBRARIES: &str = "features proto format backoff backup-report dns rpc tls undo usage";
+const LIBRARIES: &str = "features proto format backoff backup-report dns policy rpc tls undo usage";
 
 /// Path prefixes, each with the workspace crates that it may depend on. The first match applies.
 const ALLOWED: [(&str, &str); 15] = [

@@ -7,13 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt;
 use quorate_activity::open::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
 
 const SPARE_SLOTS: usize = 32;
 /// Short, because root queues behind leaked clients, which reconnect and stay silent.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(500);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time to send a refusal, which is delayed.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The spare slots. Clones share them.
 #[derive(Clone)]
@@ -47,18 +51,10 @@ impl Slot {
     /// Holds the slot, and returns only if the connection must be closed.
     pub async fn hold(mut self, connection: &Connection) {
         if !Arc::ptr_eq(self.permit.semaphore(), &self.regular) {
-            let is_root = async {
-                connection.is_spare.store(true, Ordering::Relaxed);
-                tokio::time::sleep(SILENCE_TIMEOUT).await;
-                if connection.has_request.load(Ordering::Relaxed) {
-                    tokio::time::sleep(LOGIN_TIMEOUT - SILENCE_TIMEOUT).await;
-                }
-                connection.has_root.load(Ordering::Relaxed)
-            };
             tokio::select! {
                 biased;
                 Ok(permit) = self.regular.clone().acquire_owned() => drop(std::mem::replace(&mut self.permit, permit)),
-                false = is_root => return,
+                false = await_root(connection) => return,
             }
             connection.is_spare.store(false, Ordering::Relaxed);
         }
@@ -66,11 +62,31 @@ impl Slot {
     }
 }
 
+/// Returns whether root has used the connection in time.
+async fn await_root(connection: &Connection) -> bool {
+    connection.is_spare.store(true, Ordering::Relaxed);
+    tokio::select! {
+        false = sleep(SILENCE_TIMEOUT).map(|()| connection.has_request.load(Ordering::Relaxed)) => {}
+        () = sleep(LOGIN_TIMEOUT) => {}
+        () = connection.drain.cancelled() => sleep(REFUSAL_TIMEOUT).await,
+    }
+    connection.has_root.load(Ordering::Relaxed)
+}
+
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_login_in_progress_gets_time() {
+        let (connection, started) = (Connection::default(), tokio::time::Instant::now());
+        await_root(&connection).await;
+        connection.has_request.store(true, Ordering::Relaxed);
+        await_root(&connection).await;
+        connection.drain_if_unused();
+        await_root(&connection).await;
+        assert_eq!(started.elapsed(), SILENCE_TIMEOUT + LOGIN_TIMEOUT + REFUSAL_TIMEOUT);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn spare_slot_is_kept_only_by_root_or_until_a_regular_one_is_free() {

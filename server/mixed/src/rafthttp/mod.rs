@@ -36,6 +36,7 @@ use quorate_tls::net::dial::Dialer;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::DropGuard;
 
+pub(crate) use self::client::IDLE_CONNECTIONS_MAX;
 pub use self::error::Error;
 use self::local::Local;
 use self::peer::Peer;

@@ -66,7 +66,7 @@ fn is_over_quota(status: &Status) -> bool {
 
 fn advice(status: &Status) -> &'static str {
     if is_over_quota(status) {
-        "; use a user with the role root, free space or raise the quota: see `etcdctl quota list` and `etcdctl alarm list`"
+        "; log in as root, free space or raise the quota: see `etcdctl quota list` and `etcdctl alarm list`"
     } else if etcd::reason(status) == Reason::ClusterDenied {
         "; use --user or a client certificate of a user who may read and write the whole prefix"
     } else {
