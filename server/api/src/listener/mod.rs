@@ -254,8 +254,10 @@ impl Listener {
                 }
             };
             tokio::select! {
-                () = served => {}
+                biased;
+                // It marks a spare connection, whose first request may have arrived already.
                 () = slot.hold(&connection) => {}
+                () = served => {}
                 () = connection.abort.cancelled() => {}
                 () = abort.cancelled() => {}
             }
