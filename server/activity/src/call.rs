@@ -112,6 +112,8 @@ pub struct Outcome {
     /// `Cancelled` if the client left before the response. A write may have taken effect nevertheless.
     pub code: Code,
     pub error: String,
+    /// Authentication is enabled, and the client has no user.
+    pub lacks_login: bool,
     /// The revision in the response's header, or 0.
     pub revision: i64,
     /// The number of returned keys.
@@ -127,6 +129,7 @@ impl Default for Outcome {
         Self {
             code: Code::Cancelled,
             error: String::new(),
+            lacks_login: false,
             revision: 0,
             count: 0,
             deleted: 0,

@@ -2,6 +2,7 @@
 //!
 //! - [`listener`] accepts connections, and [`headers`] detects which requests are gRPC calls.
 //! - [`client`] serves etcd's gRPC API, and [`gateway`] the same calls as JSON.
+//! - [`memory`] bounds what the requests and responses of both take.
 //! - [`peer`] serves the other members.
 //! - [`admin`] serves health, metrics and version.
 //! - [`waiting`] serves requests while the member can't start yet.
@@ -13,6 +14,7 @@ mod coop;
 pub mod gateway;
 pub mod headers;
 pub mod listener;
+pub mod memory;
 pub mod peer;
 pub mod status;
 mod timeout;

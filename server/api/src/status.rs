@@ -246,6 +246,10 @@ pub fn no_memory_after_write() -> Status {
     Status::unavailable(format!("etcdserver: the request was applied, but there is {error}"))
 }
 
+pub fn stalled_request() -> Status {
+    Status::unavailable("etcdserver: the client has stopped sending the request")
+}
+
 pub fn stalled_client() -> Status {
     Status::unavailable("etcdserver: the client has stopped reading the response")
 }

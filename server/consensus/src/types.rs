@@ -14,7 +14,7 @@ use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{OptionalSend, RaftTypeConfig};
 use quorate_format::position::Position;
 use quorate_store::apply;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// Type parameters of openraft. With the standard leader ID, a term has only one leader, so that the term is monotonic,
 /// as in etcd.
@@ -77,12 +77,14 @@ pub struct Reply(pub Option<apply::Outcome>);
 pub struct WriteResponder<T> {
     sender: Option<oneshot::Sender<Option<T>>>,
     ends_at_commit: bool,
+    /// Held until the commit, even if the proposer stops waiting.
+    memory: Option<OwnedSemaphorePermit>,
 }
 
 impl<T> WriteResponder<T> {
-    pub fn new(ends_at_commit: bool) -> (Self, oneshot::Receiver<Option<T>>) {
+    pub fn new(ends_at_commit: bool, memory: Option<OwnedSemaphorePermit>) -> (Self, oneshot::Receiver<Option<T>>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { sender: Some(sender), ends_at_commit }, receiver)
+        (Self { sender: Some(sender), ends_at_commit, memory }, receiver)
     }
 
     fn send(&mut self, result: Option<T>) {
@@ -95,6 +97,7 @@ impl<T> WriteResponder<T> {
 
 impl<T: Send + 'static> Responder<TypeConfig, T> for WriteResponder<T> {
     fn on_commit(&mut self, _: LogId) {
+        self.memory = None;
         if self.ends_at_commit {
             self.send(None);
         }

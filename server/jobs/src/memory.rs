@@ -15,6 +15,8 @@ const FLUSH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const BUSY_BYTES: u64 = 64 << 10;
 /// Minimum size worth flushing to an SST file when idle.
 const MIN_FLUSH_BYTES: u64 = 2 << 20;
+/// The number of checks, 5 minutes, after which the deletions of compactions are flushed.
+const CHECKS_PER_DELETION_FLUSH: u64 = 150;
 
 /// Periodically evicts old watch events from memory. Never returns.
 pub async fn evict_old_events(store: Store) {
@@ -26,8 +28,8 @@ pub async fn evict_old_events(store: Store) {
     }
 }
 
-/// Flushes the memtables when the store goes idle. RocksDB would otherwise keep them in memory until they are full.
-/// Never returns.
+/// Flushes the memtables when the store goes idle, and after compactions. RocksDB would otherwise keep them in memory
+/// until they are full. Never returns.
 pub async fn flush_when_idle(raft: consensus::Handle, store: Store) {
     let mut writes = Writes::default();
     loop {
@@ -43,7 +45,10 @@ pub async fn flush_when_idle(raft: consensus::Handle, store: Store) {
 }
 
 fn flush_if_idle(store: &Store, mut writes: Writes) -> Writes {
-    if writes.has_burst_ended(store.written_bytes())
+    writes.checks += 1;
+    // Deletions of old rows overlap older SST files. So RocksDB merges these files, and frees the rows.
+    let frees_rows = writes.checks.is_multiple_of(CHECKS_PER_DELETION_FLUSH) && store.take_removed_old_rows();
+    if (writes.has_burst_ended(store.written_bytes()) || frees_rows)
         && let Err(error) = store.flush()
     {
         tracing::debug!(%error, "failed to flush the store; its next write reports the reason");
@@ -51,9 +56,10 @@ fn flush_if_idle(store: &Store, mut writes: Writes) -> Writes {
     writes
 }
 
-/// Tracks the write rate. A low rate never causes a flush, because each one adds an SST file that RocksDB doesn't merge.
+/// Tracks the write rate. A low rate alone causes no flush, because each adds an SST file that RocksDB doesn't merge.
 #[derive(Default)]
 struct Writes {
+    checks: u64,
     /// [`Store::written_bytes`] at the last check.
     total_bytes: u64,
     /// Bytes written in busy intervals since the last burst ended.

@@ -59,7 +59,7 @@ pub fn client_member(
     hook: client::Hook,
 ) -> Result<client::Member, auth::Error> {
     let authenticator = Authenticator::new(&auth::Settings::from_config(config))?;
-    let limits = client::Limits::new(config, MemoryBudget::new(config).response_pool_bytes());
+    let limits = client::Limits::new(config, MemoryBudget::new(config).for_clients());
     Ok(client::Member::new(raft.clone(), store.clone(), authenticator, limits, hook))
 }
 

@@ -5,6 +5,7 @@ mod components;
 mod error;
 pub mod fallback;
 pub(crate) mod host;
+mod memory;
 mod observers;
 mod open;
 mod root_password;
@@ -50,6 +51,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::memory_budget::MemoryBudget;
 pub use crate::recovery::ExitReason;
 use crate::recovery::{Host as _, OpenedMember, Recovery, RunningMarker, Supervisor};
 use crate::{bootstrap, open_files};
@@ -141,7 +143,7 @@ async fn run_opened(
         started => started?,
     };
     disk_full_gate.enable_restarts();
-    let supervisor = Supervisor::new(recovery, raft.clone(), wal, store.clone())?;
+    let supervisor = Supervisor::new(recovery, raft.clone(), wal.clone(), store.clone())?;
     let member = client_member(config, &raft, &store, hook)?;
     member.hook().audit.start(is_restart).await;
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), member.clone(), config.election_timeout);
@@ -151,7 +153,7 @@ async fn run_opened(
     // Serves peers first, because without them there is no quorum.
     running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, pod, data_dir);
     announce::serving_peers(config, identity.member_id);
-    let jobs = running.start_jobs(config, data_dir, dial, disks, disk_full_gate);
+    let jobs = running.start_jobs(config, data_dir, dial, wal, disks, disk_full_gate);
 
     let serve = async {
         let pod_jobs = match pod {
@@ -376,13 +378,14 @@ impl RunningMember {
         }
         let store = self.member.store().clone();
         let spare = quorate_api::listener::Spare::new(move || store.auth().enabled());
-        for listener in grpc {
+        let with_memory = |listener: Listener| listener.with_memory(self.member.memory().clone());
+        for listener in grpc.into_iter().map(with_memory) {
             let services = services.clone();
             let serve = move |request, _: &Totals| services.serve(request);
             let listener = listener.divert_while(self.member.diverts().subscribe()).with_spare(spare.clone());
             self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));
         }
-        for listener in http {
+        for listener in http.into_iter().map(with_memory) {
             let router = router.clone();
             let serve = move |request, _: &Totals| admin::serve(router.clone(), request);
             self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));
@@ -394,6 +397,7 @@ impl RunningMember {
         config: &Config,
         data_dir: &DataDir,
         dial: &Dialer,
+        wal: quorate_wal::Wal,
         mut disks: DiskMonitor,
         disk_full_gate: &DiskFullGate,
     ) -> CancellationToken {
@@ -401,6 +405,8 @@ impl RunningMember {
         let check_space = move || disks.check(|| store.temporary_bytes());
         let jobs = run_jobs(config, &self.member, data_dir, dial, check_space, disk_full_gate);
         self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(jobs));
+        let memory = memory::run(MemoryBudget::new(config), self.member.clone(), wal, self.metrics.clone());
+        self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(memory));
         let diverting = divert_while_disk_is_full(
             self.member.raft().clone(),
             disk_full_gate.clone(),

@@ -76,7 +76,7 @@ impl Store {
         options: Options,
         store_dir: Option<StoreDir>,
     ) -> Result<(Self, Writer), Error> {
-        let state = open::restore(backend)?;
+        let state = open::restore(backend, &options)?;
         partial::remove(&*state.backend)?;
         let checksums = Checksums::restore(&*state.backend, state.applied.index)?;
         let shared = Shared::new(state, checksums, options, store_dir);
@@ -378,9 +378,9 @@ impl Store {
         self.shared.read().quotas.rules()
     }
 
-    /// Like [`Store::quota_rules`], but returns `None` if the store is locked.
-    pub fn try_quota_rules(&self) -> Option<Vec<Rule>> {
-        Some(self.shared.try_read()?.quotas.rules())
+    /// Returns the prefix, name, usage and value of the fullest maxima, unless the store is locked.
+    pub fn try_fullest_quotas(&self, count: usize) -> Option<Vec<(Bytes, &'static str, u64, u64)>> {
+        Some(self.shared.try_read()?.quotas.fullest(count))
     }
 
     pub fn tokens(&self) -> &Tokens {
@@ -392,12 +392,7 @@ impl Store {
         &self.hub
     }
 
-    /// Returns the number of keys in a range at the current revision.
-    pub fn count(&self, key: &[u8], range_end: &[u8]) -> usize {
-        self.shared.read().index.count(&kv::index::KeyRange::new(key, range_end))
-    }
-
-    /// Like [`Store::count`], but returns `None` if a large write keeps the store locked.
+    /// Returns the current number of keys in a range, unless a large write keeps the store locked.
     pub fn try_count(&self, key: &[u8], range_end: &[u8]) -> Option<usize> {
         let range = kv::index::KeyRange::new(key, range_end);
         Some(self.shared.try_read()?.index.count(&range))

@@ -17,6 +17,8 @@ use super::integrity::terms::TermHistory;
 use super::kv::index::{Builder, RestoredRow};
 use super::kv::row::{KeyValueRef, RowKey};
 use super::lease::LeaseRow;
+use super::memory::IndexForecast;
+use super::options::Options;
 use super::partial;
 use super::policy::Policy;
 use super::size::row_bytes;
@@ -24,11 +26,11 @@ use super::state::{State, meta};
 
 /// Builds the state by reading every row once. The key index, the keys of each lease and the size of the rows exist
 /// only in memory. Ignores [partial] rows.
-pub(super) fn restore(backend: Arc<dyn Backend>) -> Result<State, Error> {
+pub(super) fn restore(backend: Arc<dyn Backend>, options: &Options) -> Result<State, Error> {
     let mut state = State::new(backend.clone());
     let applied = restore_meta(&mut state, &*backend)?;
     restore_leases(&mut state, &*backend)?;
-    restore_keys(&mut state, &*backend)?;
+    restore_keys(&mut state, &*backend, options)?;
     restore_cluster(&mut state, &*backend)?;
     restore_auth(&mut state, &*backend)?;
     if let Some(row) = backend.get(Family::Meta, meta::POLICY.as_bytes())? {
@@ -76,10 +78,10 @@ fn restore_leases(state: &mut State, backend: &dyn Backend) -> Result<(), Error>
     })
 }
 
-fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
+fn restore_keys(state: &mut State, backend: &dyn Backend, options: &Options) -> Result<(), Error> {
     // The lease of each key, as of its newest row. Almost empty if few keys have leases.
     let mut leased: HashMap<Bytes, i64> = HashMap::new();
-    let mut index = Builder::default();
+    let (mut index, mut forecast) = (Builder::default(), IndexForecast::default());
     let end = partial::start(backend)?;
     try_scan::<Error>(backend, Family::Key, &[], end.as_ref().map(|end| &end[..]), |key, value| {
         let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
@@ -90,6 +92,9 @@ fn restore_keys(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
         index
             .push(pair.key, RestoredRow::from_stored(row, &pair))
             .map_err(|error| Error::file("index thread")(error))?;
+        if forecast.is_due(pair.key, options) {
+            forecast.log(index.memory_bytes(), backend, key)?;
+        }
         if !row.is_tombstone() && pair.lease != 0 {
             leased.insert(Bytes::copy_from_slice(pair.key), pair.lease);
         } else if !leased.is_empty() {

@@ -72,6 +72,7 @@ pub(super) struct Shared {
     pub options: Options,
     pub rules: Mutex<Rules>,
     pub awaited: Awaited,
+    pub has_removed_old_rows: AtomicBool,
     observer: OnceLock<Arc<dyn Observer>>,
     /// The directory that contains the rows. `None` for a store in memory.
     pub dir: Option<Mutex<StoreDir>>,
@@ -102,6 +103,7 @@ impl Shared {
             options,
             rules: Mutex::default(),
             awaited: Awaited::default(),
+            has_removed_old_rows: AtomicBool::new(false),
             observer: OnceLock::new(),
             dir: dir.map(Mutex::new),
         };

@@ -22,6 +22,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub struct ImportOptions {
     pub max_learners: usize,
     pub discard_v2_keys: bool,
+    /// See [`store::Options::write_buffer_bytes`].
+    pub write_buffer_bytes: usize,
 }
 
 /// A prepared import: the new files are complete under temporary names. If it is dropped, etcd can still start on the
@@ -30,6 +32,7 @@ pub struct Import {
     data_dir: DataDir,
     layout: Layout,
     source: EtcdDir,
+    write_buffer_bytes: usize,
     _lock: File,
 }
 
@@ -54,7 +57,7 @@ impl Import {
             last_log_index = source.last.index,
             "importing the database of etcd"
         );
-        let import = Self { data_dir, layout, source, _lock };
+        let import = Self { data_dir, layout, source, write_buffer_bytes: options.write_buffer_bytes, _lock };
         match estimate.iter().try_for_each(Space::check) {
             Ok(()) => import.write_store(false)?,
             Err(shortage) => import.write_store_if_it_fits().map_err(|error| {
@@ -111,7 +114,8 @@ impl Import {
         let Self { source, layout, .. } = self;
         // etcd ignores the policy of a restored snapshot. A quota must not refuse entries that etcd accepts.
         let drops_policy = is_mixed || source.has_run();
-        let mut store = store::import(&layout.partial_store(), &store::Options::default())?;
+        let options = store::Options { write_buffer_bytes: self.write_buffer_bytes, ..store::Options::default() };
+        let mut store = store::import(&layout.partial_store(), &options)?;
         let (mut copied_bytes, mut last_report) = (0, Instant::now());
         for bucket in Bucket::ALL.into_iter().filter(|bucket| !Cluster::BUCKETS.contains(bucket)) {
             source.database.for_each(bucket, |key, value| {

@@ -260,6 +260,16 @@ impl Wal {
         self.shared().state.lock().tail.first_index().is_none_or(|first| index >= first)
     }
 
+    /// Returns the memory of the cached and queued entries.
+    pub fn tail_bytes(&self) -> usize {
+        self.shared().state.lock().tail.bytes()
+    }
+
+    /// Changes [`Options::tail_bytes`], from the next write on.
+    pub fn resize_tail(&self, bytes: usize) {
+        self.shared().state.lock().tail.set_limit(bytes);
+    }
+
     /// Returns the latest hard state, which may not be durable yet. `None` if it was never saved.
     pub fn state(&self) -> Option<HardState> {
         self.shared().state.lock().hard_state

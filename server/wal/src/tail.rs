@@ -32,6 +32,10 @@ impl TailCache {
         self.bytes
     }
 
+    pub(super) fn set_limit(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
     pub(super) fn first_index(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.entry.position.index)
     }

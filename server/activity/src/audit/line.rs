@@ -29,7 +29,8 @@ const KEY_OVERHEAD_BYTES: usize = 16;
 /// Returns a line with its newline. Lines sort by time, because they start with it.
 pub(super) fn encode(time: Timestamp, member: &str, call: &Call) -> String {
     let Call { client, outcome, .. } = call;
-    let may_have_changed = matches!(call.kind, Kind::Write | Kind::Delete | Kind::Admin)
+    let may_have_changed = !outcome.lacks_login
+        && matches!(call.kind, Kind::Write | Kind::Delete | Kind::Admin)
         && matches!(outcome.code, Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable | Code::Unknown);
     let (max_keys_bytes, max_text_bytes) = match outcome.code == Code::Ok || may_have_changed {
         true => (MAX_KEYS_BYTES, MAX_TEXT_BYTES),

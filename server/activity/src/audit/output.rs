@@ -3,30 +3,37 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use quorate_config::{AuditLog, LogRotation};
 use quorate_telemetry::rotation;
 
 /// Largest write to a pipe that no other writer can split.
 const PIPE_BUF: usize = 4096;
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) enum Output {
     /// Opened anew for each batch, so that the file can be moved, truncated or deleted at any time.
     File { path: PathBuf, rotation: Option<LogRotation>, syncs: bool },
     /// Standard output, a named pipe or a device.
-    Stream(File),
+    Stream { file: File, awaits_reader: bool },
 }
 
 impl Output {
     pub(super) fn open(config: &AuditLog) -> io::Result<Self> {
         if config.path == Path::new(AuditLog::STDOUT) {
             // A duplicate, so that a stuck write doesn't hold the lock that the server's log needs.
-            return Ok(Self::Stream(io::stdout().as_fd().try_clone_to_owned()?.into()));
+            return Ok(Self::Stream { file: io::stdout().as_fd().try_clone_to_owned()?.into(), awaits_reader: false });
         }
         let path = match open_file(&config.path) {
-            Ok(file) if !file.metadata()?.is_file() => return Ok(Self::Stream(file)),
+            Ok(file) if !file.metadata()?.is_file() => {
+                // If no reader has opened a named pipe, its contents end with this process.
+                let awaits_reader = config.refuses_writes && file.metadata()?.file_type().is_fifo();
+                return Ok(Self::Stream { file, awaits_reader });
+            }
             // Rotation must rename the file, not a link to it.
             Ok(_) => fs::canonicalize(&config.path)?,
             // A member must be able to start on a full disk. The writer reports the error.
@@ -40,7 +47,7 @@ impl Output {
     pub(super) fn file(&self) -> Option<PathBuf> {
         match self {
             Self::File { path, .. } => Some(path.clone()),
-            Self::Stream(_) => None,
+            Self::Stream { .. } => None,
         }
     }
 
@@ -59,15 +66,24 @@ impl Output {
                 }
                 append(open_file(path)?, batch, *syncs).map(|()| batch.clear())
             }
-            Self::Stream(stream) => {
+            Self::Stream { file, awaits_reader } => {
                 let mut rest = batch.as_slice();
-                let result = write_lines(stream, &mut rest);
+                let result = write_lines(file, &mut rest);
                 let written = batch.len() - rest.len();
                 batch.drain(..written);
-                result
+                result.and_then(|()| if *awaits_reader { wait_until_read(file) } else { Ok(()) })
             }
         }
     }
+}
+
+/// Polls, because no event reports an empty pipe.
+fn wait_until_read(pipe: &File) -> io::Result<()> {
+    let started = Instant::now();
+    while rustix::io::ioctl_fionread(pipe)? > 0 {
+        thread::park_timeout(started.elapsed().min(MAX_POLL_INTERVAL));
+    }
+    Ok(())
 }
 
 fn open_file(path: &Path) -> io::Result<File> {

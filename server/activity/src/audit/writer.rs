@@ -209,7 +209,9 @@ mod tests {
     fn stuck_output_blocks_nobody_and_each_line_is_written_or_counted() {
         let (reader, pipe) = io::pipe().unwrap();
         let metrics = Metrics::new(false);
-        let writer = Writer::start(Output::Stream(OwnedFd::from(pipe).into()), "m", &metrics).unwrap();
+        let writer =
+            Writer::start(Output::Stream { file: OwnedFd::from(pipe).into(), awaits_reader: false }, "m", &metrics)
+                .unwrap();
         let line = "x".repeat(9_999) + "\n";
         for _ in 0..3000 {
             writer.push(&line, OnFull::Drop);

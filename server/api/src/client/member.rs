@@ -18,10 +18,10 @@ use tonic::Status;
 use super::auth::{Authenticator, Credentials};
 use super::hook::Hook;
 use super::kv::guard;
-use super::kv::large::ResponseMemory;
 use super::kv::quota::{self, NoSpace};
 use super::kv::read_limiter::ReadLimiter;
 use super::policy::exemption;
+use crate::memory::{Budget, Memory};
 use crate::status;
 
 /// Handle to the member, shared by the client services. Cheap to clone.
@@ -40,7 +40,7 @@ struct Inner {
     state_reads: ReadLimiter,
     streamed_reads: ReadLimiter,
     page_reads: ReadLimiter,
-    response_memory: ResponseMemory,
+    memory: Arc<Memory>,
     hook: Hook,
     policy_edits: Mutex<()>,
     diverts: watch::Sender<bool>,
@@ -54,8 +54,8 @@ pub struct Limits {
     pub max_request_bytes: usize,
     /// Size of the database in bytes at which the NOSPACE alarm is raised; `None` for no limit.
     pub quota_bytes: Option<u64>,
-    /// Size of each pool of [`ResponseMemory`].
-    pub response_pool_bytes: usize,
+    /// The budget at the start.
+    pub memory: Budget,
     /// Minimum lease TTL in seconds. Shorter TTLs are raised to it.
     pub min_lease_ttl_s: i64,
     /// Reads with a higher end-to-end latency are logged.
@@ -65,14 +65,14 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn new(config: &Config, response_pool_bytes: usize) -> Self {
+    pub fn new(config: &Config, memory: Budget) -> Self {
         // A TTL below 1.5 election timeouts could expire before a new leader takes over.
         let min_lease_ttl_s = (config.election_timeout.as_secs_f64() * 1.5).ceil() as i64;
         Self {
             max_txn_ops: config.max_txn_ops,
             max_request_bytes: config.max_request_bytes,
             quota_bytes: config.quota_backend_bytes,
-            response_pool_bytes,
+            memory,
             min_lease_ttl_s,
             slow_read: config.warning_apply_duration,
             slow_call: config.warning_unary_request_duration,
@@ -100,7 +100,7 @@ impl Member {
             state_reads,
             streamed_reads: ReadLimiter::streamed(),
             page_reads: ReadLimiter::streamed(),
-            response_memory: ResponseMemory::new(limits.response_pool_bytes),
+            memory: Memory::new(limits.memory),
             hook,
             policy_edits: Mutex::default(),
             diverts,
@@ -153,8 +153,8 @@ impl Member {
         &self.0.page_reads
     }
 
-    pub fn response_memory(&self) -> &ResponseMemory {
-        &self.0.response_memory
+    pub fn memory(&self) -> &Arc<Memory> {
+        &self.0.memory
     }
 
     /// Whether clients are sent to other members, because the disk is full.
@@ -226,6 +226,19 @@ impl Member {
         let registry = self.0.store.auth();
         authorize(&caller, &registry).map_err(status::auth)?;
         Ok(Permit::new(&caller, &registry))
+    }
+
+    /// Like [`Permit::confirm`], but authorizes again if users or roles have changed. A read may have waited for minutes.
+    pub async fn confirm_or_authorize(
+        &self,
+        permit: Permit,
+        credentials: &Credentials,
+        authorize: impl FnOnce(&Caller, &AuthStore) -> Result<(), AuthError>,
+    ) -> Result<(), Status> {
+        if permit.confirm(self).is_ok() {
+            return Ok(());
+        }
+        Box::pin(self.authorize(credentials, authorize)).await.map(drop)
     }
 
     /// Like [`Member::read_store`], for an authenticated caller whose permissions `read` checks.

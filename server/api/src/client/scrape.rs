@@ -1,6 +1,5 @@
 //! Metrics that are sampled from Raft and the store at scrape time.
 
-use quorate_policy::Rule;
 use quorate_telemetry::metrics::{Metrics, set_counter};
 
 use super::member::Member;
@@ -30,13 +29,11 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         set_counter(&metrics.server.proposals_failed, member.raft().failed_proposals());
         metrics.server.quota_backend_bytes.set(member.limits().quota_bytes.map_or(0, saturating_i64));
 
-        let memory = member.response_memory().usage();
-        metrics.server.response_pool_bytes.set(memory.pool_bytes as i64);
-        metrics.server.buffered_response_bytes.set(memory.buffered_bytes as i64);
-        metrics.server.streamed_response_bytes.set(memory.streamed_bytes as i64);
-        metrics.server.waiting_reads.set(memory.waiting_reads as i64);
-        set_counter(&metrics.server.streamed_reads, memory.queued_reads);
-        set_counter(&metrics.server.stalled_responses, memory.stalled_responses);
+        member.memory().report(&metrics.memory);
+        let hub = member.store().watch();
+        metrics.memory.set_used("recent_events", hub.ring_bytes());
+        metrics.memory.set_used("watch_responses", hub.reserved_bytes());
+        metrics.memory.set_waiting("watch_responses", hub.waiting_streams());
 
         let members: Vec<u64> = status.members.iter().map(|member| member.id).collect();
         metrics.peers.set_known(local_id, &members);
@@ -53,8 +50,8 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         metrics
             .server
             .set_alarms(store.alarms().into_iter().map(|alarm| (alarm.member_id, alarm.alarm().as_str_name())));
-        if let Some(quotas) = store.try_quota_rules() {
-            report_fullest(metrics, &quotas);
+        if let Some(quotas) = store.try_fullest_quotas(MAX_REPORTED_MAXIMA) {
+            metrics.tenants.set_quotas(quotas);
         }
         let watch = store.watch().counters();
         metrics.mvcc.watchers.set(watch.watchers());
@@ -63,15 +60,6 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         metrics.mvcc.slow_watchers.set(backlog.slow_watchers);
         metrics.mvcc.pending_events.set(backlog.pending_events);
     }
-}
-
-fn report_fullest(metrics: &Metrics, quotas: &[Rule]) {
-    let mut maxima = Vec::new();
-    for Rule { subject, maxima: values, usage, .. } in quotas {
-        maxima.extend(values.iter().map(|(name, value)| (&subject[..], name.as_str(), usage[name], *value)));
-    }
-    maxima.sort_by_key(|(_, _, usage, value)| usage.saturating_mul(1000) / value.max(&1));
-    metrics.tenants.set_quotas(maxima.into_iter().rev().take(MAX_REPORTED_MAXIMA));
 }
 
 fn saturating_i64(value: u64) -> i64 {

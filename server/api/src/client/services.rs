@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use axum::Router;
 use futures::future::FutureExt as _;
-use http::{HeaderMap, Request};
+use http::{Extensions, HeaderMap, Request};
 use hyper::body::Incoming;
 use opentelemetry::context::FutureExt as _;
+use quorate_activity::Client;
 use quorate_jobs::Lessor;
 use quorate_proto::health::health_server::HealthServer;
 use quorate_proto::insight::insight_server::InsightServer;
@@ -25,6 +26,7 @@ use quorate_proto::tenants::tenants_server::TenantsServer;
 use quorate_telemetry::metrics::Metrics;
 use quorate_telemetry::traces::{RpcSpan, Traces};
 use tonic::Status;
+use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
@@ -35,7 +37,8 @@ use super::member::Member;
 use super::rpc_tracker::{RequestBody, RpcTracker};
 use super::{auth, cluster, concurrency, decode_error, health, insight, lease, maintenance, policy, takeover, watch};
 use crate::headers::{header, is_grpc};
-use crate::listener::ResponseFuture;
+use crate::listener::{Remote, ResponseFuture};
+use crate::memory::{Admission, Encoding, Gate, charged_body};
 use crate::{admin, status, timeout};
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd. Larger messages are rejected before decoding.
@@ -155,9 +158,9 @@ impl Services {
         let span =
             self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.start_rpc(path, request.headers()));
         let context = span.as_ref().map(RpcSpan::context);
+        let streams = rpc.is_some_and(|rpc| rpc.streams);
         let tracker = RpcTracker::start(&self.metrics, rpc, span);
-        let admitted = check_timeout(request.headers())
-            .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));
+        let admitted = check_timeout(request.headers()).and_then(|()| self.count_version(request.headers(), streams));
         if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
             tracker.finish(refused.code());
             return Box::pin(std::future::ready(Ok(refused.into_http())));
@@ -166,10 +169,41 @@ impl Services {
             tracker.finish(refused.code());
             return delayed(refused).map(|refused| Ok(refused.into_http())).boxed();
         }
-        let request = tracker.on_request(request);
+        // The JSON gateway charges its own calls.
+        let account =
+            request.extensions().get::<Remote>().and_then(|remote| remote.account.as_ref()).filter(|_| !in_process);
+        let charge = account.map(|account| account.charge_rpc(streams));
+        let admission = account.filter(|_| !streams).map(|account| {
+            let client = self.lazy_client(request.headers(), request.extensions());
+            Admission::new(account.clone(), path, Encoding::Grpc, self.message_limit_bytes(), client)
+        });
+        let future = self.dispatch(tracker.on_request(request.map(|body| Gate::new(body, admission.clone()))));
+        let future = match context {
+            Some(context) => future.with_context(context).boxed(),
+            None => future,
+        };
+        let member = self.member.clone();
+        Box::pin(async move {
+            let response = watch::stream_body(decode_error::map_response(future.await?), &member);
+            drop(admission);
+            let response = tracker.on_response(if in_process { response } else { large::stream_body(response) });
+            Ok(match charge {
+                Some(charge) => charged_body(response, charge),
+                None => response,
+            })
+        })
+    }
+
+    /// Returns a function that names a request's sender. Most requests don't need that.
+    pub(crate) fn lazy_client(&self, headers: &HeaderMap, extensions: &Extensions) -> impl Fn() -> Client + use<> {
+        let (member, credentials) = (self.member.clone(), auth::Credentials::from_headers(headers, extensions));
+        move || member.client(&credentials)
+    }
+
+    fn dispatch(&self, request: Request<Body>) -> ResponseFuture {
         let service =
             request.uri().path().strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
-        let future = match service {
+        match service {
             Some("etcdserverpb.KV") => self.kv.clone().call(request),
             Some("etcdserverpb.Watch") => self.watch.clone().call(request),
             Some("etcdserverpb.Lease") => self.lease.clone().call(request),
@@ -185,17 +219,9 @@ impl Services {
             Some("quorate.takeover.Takeover") => self.takeover.clone().call(request),
             _ => {
                 let refused = Status::unimplemented(format!("unknown service {}", service.unwrap_or_default()));
-                return Box::pin(std::future::ready(Ok(refused.into_http())));
+                Box::pin(std::future::ready(Ok(refused.into_http())))
             }
-        };
-        let future = match context {
-            Some(context) => future.with_context(context).boxed(),
-            None => future,
-        };
-        Box::pin(async move {
-            let response = watch::stream_body(decode_error::map_response(future.await?));
-            Ok(tracker.on_response(if in_process { response } else { large::stream_body(response) }))
-        })
+        }
     }
 
     fn count_version(&self, headers: &HeaderMap, streams: bool) -> Result<(), Status> {

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use http::Request;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_machine::background;
@@ -22,6 +22,7 @@ use super::responses::Line;
 use super::route::Route;
 use crate::client::{InProcess, Services};
 use crate::listener::Remote;
+use crate::memory::{Charge, charged};
 use crate::status;
 
 pub type Lines = Pin<Box<dyn Stream<Item = Line> + Send>>;
@@ -35,6 +36,18 @@ pub enum ResponseBody {
     Message(JsonBody),
     /// Newline-delimited JSON stream, produced lazily as the connection polls it.
     Lines(Lines),
+}
+
+impl ResponseBody {
+    /// Makes a stream hold the charge for its `rpc`, and charge its data.
+    pub fn charge_stream(self, rpc: Option<Charge>) -> Self {
+        let charge = move |data| charged(data, rpc.as_ref().map(Charge::account), None);
+        match self {
+            Self::Lines(lines) => Self::Lines(lines.map(move |line| Line { text: charge(line.text), ..line }).boxed()),
+            Self::Message(JsonBody::Chunked(chunks)) => Self::Message(JsonBody::Chunked(chunks.map_ok(charge).boxed())),
+            Self::Message(JsonBody::Buffered(_)) => self,
+        }
+    }
 }
 
 /// Deadline from the client's `grpc-timeout`, if it set one.
@@ -69,6 +82,7 @@ impl Call {
         let Self { route, metadata, remote, objects, .. } = self;
         // The call takes only one request, so drop the rest of the body.
         drop(objects);
+        let account = remote.account.clone();
         let requests = stream::once(std::future::ready(request));
         let responses = deadline.enforce(send(services, &route, metadata, remote, requests)).await;
         if route.method.is_server_streaming() {
@@ -79,7 +93,10 @@ impl Call {
         let message = deadline.enforce(responses.next()).await?.ok_or_else(missing)?;
         // An error in the trailers fails the call, even after a response message.
         deadline.enforce(responses.next()).await?;
-        let json = JsonBody::serialize(message, extensions.remove()).await?;
+        let json = match JsonBody::serialize(message, extensions.remove()).await? {
+            JsonBody::Buffered(text) => JsonBody::Buffered(charged(text, account.as_ref(), extensions.remove())),
+            chunked => chunked,
+        };
         Ok(CallResponse { metadata, body: ResponseBody::Message(json) })
     }
 
@@ -89,6 +106,7 @@ impl Call {
         match self.objects.next().await {
             Ok(Some(object)) => read(self.route.input(), object).await.map_err(status::json),
             Ok(None) => Ok(DynamicMessage::new(self.route.input())),
+            Err(json::Error::Body(refusal)) if refusal.is::<Status>() => Err(Status::from_error(refusal)),
             Err(error) => Err(status::json(error)),
         }
     }

@@ -8,9 +8,11 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::{any, get};
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use http::request::Parts;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode, header};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -24,7 +26,9 @@ use super::route::Routes;
 use super::{headers, openapi, responses, web_socket};
 use crate::admin;
 use crate::client::Services;
+use crate::listener::Remote;
 use crate::listener::tls::CommonName;
+use crate::memory::{Admission, Encoding, Gate};
 
 /// Root of the paths in etcd 3.3 and earlier.
 const LEGACY_ROOT: &str = "/v3beta/";
@@ -82,14 +86,25 @@ impl Gateway {
             return Err(Status::unimplemented("Method Not Allowed"));
         }
         let timeout = headers::timeout(headers)?;
+        let (metadata, remote) =
+            (headers::metadata(headers), request.extensions.get::<Remote>().cloned().unwrap_or_default());
+        let method = &route.method;
+        let rpc = remote.account.as_ref().map(|account| account.charge_rpc(method.is_server_streaming()));
+        let admission = remote.account.clone().filter(|_| !method.is_client_streaming()).map(|account| {
+            let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+            let client = self.0.services.lazy_client(metadata.as_ref(), &request.extensions);
+            Admission::new(account, route.grpc_path.path(), Encoding::Json(length), self.object_limit_bytes(), client)
+        });
+        let body = Gate::new(StreamBody::new(body.map_ok(Frame::data)), admission.clone()).into_data_stream();
         let call = Call {
             route: Arc::clone(route),
-            metadata: headers::metadata(headers),
-            remote: request.extensions.get().cloned().unwrap_or_default(),
-            objects: ObjectReader::new(body, self.object_limit_bytes()),
+            metadata,
+            remote,
+            objects: ObjectReader::new(Box::pin(body), self.object_limit_bytes()),
             deadline: Deadline(timeout.map(|timeout| Instant::now() + timeout)),
         };
-        call.run(self.0.services.clone()).await
+        let response = call.run(self.0.services.clone()).await?;
+        Ok(CallResponse { body: response.body.charge_stream(rpc), ..response })
     }
 
     pub(super) fn object_limit_bytes(&self) -> usize {

@@ -42,6 +42,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 
+use crate::memory::{Account, Memory};
+
 /// Settings for the connections of a listener.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -63,7 +65,7 @@ const HEADER_LIST_BYTES: u32 = 16 << 20;
 const HTTP1_BUFFER_BYTES: usize = 5 << 18;
 /// Timeout for a new connection's first request headers or HTTP/2 preface. Same as grpc-go's connection timeout.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-/// HTTP/2 flow-control windows. With small windows, a client would have to pause while it sends a large value.
+/// HTTP/2 flow-control windows without an [`Account`]. Small ones would pause the sender of a large value.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Unsent data of one HTTP/2 stream, beyond its current frame. hyper's 400 KiB would add up over slow watch streams.
@@ -97,6 +99,7 @@ pub struct Remote {
     /// The CN of the client certificate.
     pub certificate: Option<Arc<str>>,
     pub connection: Option<Arc<Connection>>,
+    pub account: Option<Arc<Account>>,
 }
 
 pub(crate) type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -118,6 +121,7 @@ pub struct Listener {
     allow_plaintext: bool,
     diverts: watch::Receiver<bool>,
     spare: Option<Spare>,
+    memory: Option<Arc<Memory>>,
     options: Options,
 }
 
@@ -143,7 +147,15 @@ impl Listener {
             };
             let socket = Socket::bind(url, options.reuse_port).await?;
             let (_, diverts) = watch::channel(false);
-            listeners.push(Self { socket, tls, allow_plaintext, diverts, spare: None, options: options.clone() });
+            listeners.push(Self {
+                socket,
+                tls,
+                allow_plaintext,
+                diverts,
+                spare: None,
+                memory: None,
+                options: options.clone(),
+            });
         }
         Ok(listeners)
     }
@@ -151,6 +163,11 @@ impl Listener {
     /// Makes [`Listener::serve`] send gRPC clients to other members while `diverts` is true.
     pub fn divert_while(self, diverts: watch::Receiver<bool>) -> Self {
         Self { diverts, ..self }
+    }
+
+    /// Gives each connection an [`Account`].
+    pub fn with_memory(self, memory: Arc<Memory>) -> Self {
+        Self { memory: Some(memory), ..self }
     }
 
     pub fn with_spare(self, spare: Spare) -> Self {
@@ -231,7 +248,11 @@ impl Listener {
                 () = stop.cancelled() => break,
             };
             let server = Server::new(self.options.clone(), service.clone(), meter(), remote, go_away.child_token());
-            self.spawn_connection(stream, Server { diverts: *diverts.borrow(), ..server }, slot, &open);
+            let account = self.memory.as_ref().map(|memory| {
+                stream.limit_unsent_data();
+                Account::open(memory, remote, server.connection.abort.clone())
+            });
+            self.spawn_connection(stream, Server { diverts: *diverts.borrow(), account, ..server }, slot, &open);
         }
         open
     }
@@ -309,6 +330,7 @@ struct Server {
     remote: Option<SocketAddr>,
     diverts: bool,
     connection: Arc<Connection>,
+    account: Option<Arc<Account>>,
 }
 
 impl Server {
@@ -326,6 +348,7 @@ impl Server {
             remote,
             diverts: false,
             connection: Arc::new(Connection::new(stop)),
+            account: None,
         }
     }
 
@@ -335,7 +358,7 @@ impl Server {
 
     /// Serves the connection until it ends. Each request gets the extensions.
     async fn serve(self, mut stream: Box<dyn Io>, mut extensions: Extensions) {
-        let Self { options, service, meter, remote, diverts, connection } = self;
+        let Self { options, service, meter, remote, diverts, connection, account } = self;
         let stop = connection.drain.clone();
         if diverts {
             let Some(requested) = divert::wait_for_request(stream, &stop).await else {
@@ -345,7 +368,11 @@ impl Server {
         }
         let certificate = extensions.get::<tls::CommonName>().map(|name| name.0.clone());
         let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
-        extensions.insert(Remote { address, certificate, connection: Some(connection) });
+        let (stream_window, connection_window) = match &account {
+            Some(account) => (account.stream_window_bytes as u32, account.connection_window_bytes as u32),
+            None => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
+        };
+        extensions.insert(Remote { address, certificate, connection: Some(connection), account });
         let mut builder = auto::Builder::new(TokioExecutor::new());
         // Write header names in Go's title case, because scripts match on them.
         builder
@@ -361,8 +388,8 @@ impl Server {
             // grpc-go sends no date. `admin::serve` adds it to the responses that aren't gRPC.
             .auto_date_header(false)
             .max_concurrent_streams(options.max_concurrent_streams)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(stream_window)
+            .initial_connection_window_size(connection_window)
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_header_list_size(HEADER_LIST_BYTES)
             .max_pending_accept_reset_streams(MAX_PENDING_RESETS)

@@ -14,6 +14,7 @@ use super::Error;
 
 /// First byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+const MAX_UNSENT_BYTES: u32 = 256 << 10;
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Byte stream of a connection: TCP, a Unix domain socket, or TLS over either.
@@ -47,6 +48,16 @@ pub enum Incoming {
 }
 
 impl Incoming {
+    /// Linux would take megabytes that the client doesn't read. They count for the cgroup, delay the connection's small
+    /// responses, and hide a slow reader's progress.
+    pub fn limit_unsent_data(&self) {
+        if let Self::Tcp(stream) = self
+            && let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES)
+        {
+            tracing::debug!(%error, "failed to set TCP_NOTSENT_LOWAT");
+        }
+    }
+
     pub fn boxed(self) -> Box<dyn Io> {
         match self {
             Self::Tcp(stream) => Box::new(stream),

@@ -21,7 +21,7 @@ use openraft::{ChangeMembers, Instant as _, Raft, ReadPolicy};
 use quorate_format::position::Position;
 use quorate_store::apply;
 use role::RoleWatch;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::error::{Error, StartError};
@@ -32,6 +32,11 @@ use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::StateMachine;
 use crate::transport::NO_MEMBER;
 use crate::types::{self, LogId, Peer, Proposal, Reply, StoredMembership, TypeConfig, Vote, WriteResponder};
+
+/// openraft's queue counts only entries. On a slow disk, it would fill with those of clients that have timed out.
+const MAX_UNCOMMITTED_BYTES: usize = 32 << 20;
+/// For these, openraft's limit of 65,536 entries is enough.
+const SMALL_PROPOSAL_BYTES: usize = 512;
 
 /// The error of an openraft instance that has stopped.
 pub type Stopped = Fatal<TypeConfig>;
@@ -45,6 +50,7 @@ impl From<Stopped> for Error {
 pub struct Adapter {
     raft: Raft<TypeConfig, StateMachine>,
     vote_synced: watch::Receiver<Instant>,
+    uncommitted: Arc<Semaphore>,
 }
 
 impl Adapter {
@@ -57,7 +63,11 @@ impl Adapter {
         let vote_synced = log.vote_synced();
         let raft =
             Raft::new(options.identity.member_id, Arc::new(config::config(options)?), transport, log, machine).await;
-        Ok(Self { raft: raft.map_err(|error| StartError::Start(error.to_string()))?, vote_synced })
+        Ok(Self {
+            raft: raft.map_err(|error| StartError::Start(error.to_string()))?,
+            vote_synced,
+            uncommitted: Arc::new(Semaphore::new(MAX_UNCOMMITTED_BYTES)),
+        })
     }
 
     pub fn watch_role(&self) -> RoleWatch {
@@ -143,7 +153,7 @@ impl Adapter {
     ///
     /// After `NotLeader`, the request never entered the log. After `LeaderFailed`, it may or may not be committed.
     pub async fn append(&self, data: Bytes, in_term: Option<u64>) -> Result<apply::Response, Error> {
-        let (responder, decided) = WriteResponder::new(false);
+        let (responder, decided) = WriteResponder::new(false, self.reserve(&data).await);
         match in_term.map(|term| CommittedLeaderId::new(term.saturating_sub(1))) {
             Some(leader) => self.raft.write(Proposal(data)).with_leader(leader).responder(responder).await?,
             None => self.raft.client_write_ff(Proposal(data), Some(responder)).await?,
@@ -158,13 +168,18 @@ impl Adapter {
 
     /// Like [`append`](Self::append), but returns once the request is committed, even if this member's store hangs.
     pub async fn commit(&self, data: Bytes) -> Result<(), Error> {
-        let (responder, decided) = WriteResponder::new(true);
+        let (responder, decided) = WriteResponder::new(true, self.reserve(&data).await);
         self.raft.client_write_ff(Proposal(data), Some(responder)).await?;
         match decided.await.map_err(|_| Error::Stopped)? {
             None | Some(Ok(_)) => Ok(()),
             Some(Err(ClientWriteError::ForwardToLeader(_))) => Err(Error::NotLeader),
             Some(Err(_)) => Err(Error::LeaderFailed),
         }
+    }
+
+    async fn reserve(&self, data: &[u8]) -> Option<OwnedSemaphorePermit> {
+        let bytes = (data.len() > SMALL_PROPOSAL_BYTES).then_some(data.len().min(MAX_UNCOMMITTED_BYTES))?;
+        self.uncommitted.clone().acquire_many_owned(bytes as u32).await.ok()
     }
 
     /// Waits until this member has applied entries of a later term than `term`, and has delivered their outcomes.

@@ -3,6 +3,7 @@
 mod memory;
 mod rewind;
 mod rocks;
+mod settings;
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -14,7 +15,8 @@ pub use memory::MemoryBackend;
 use quorate_machine::disk::Disk;
 pub use rewind::rewind;
 pub(crate) use rocks::write_sst_file;
-pub use rocks::{MEMTABLE_BLOCK_BYTES, RocksBackend, RocksEngine};
+pub use rocks::{RocksBackend, RocksEngine};
+pub use settings::MEMTABLE_BLOCK_BYTES;
 
 use super::error::Error;
 use super::kv::row::RowKey;
@@ -181,6 +183,16 @@ pub trait Backend: View {
     /// Returns the memory of the memtables, which grows in steps of [`MEMTABLE_BLOCK_BYTES`].
     fn unflushed_bytes(&self) -> u64 {
         0
+    }
+
+    /// Returns the memory of the block cache.
+    fn cached_bytes(&self) -> usize {
+        0
+    }
+
+    /// Adopts the sizes of the block cache and the memtables. They shrink as they are used.
+    fn resize(&self, _options: &Options) -> Result<(), Error> {
+        Ok(())
     }
 
     /// Returns the bytes written to the memtables since the backend was opened.

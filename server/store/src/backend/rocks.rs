@@ -8,42 +8,26 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use quorate_machine::background::YieldTimer;
 use quorate_machine::disk::{Disk, RealDisk};
-use quorate_machine::full_disk::{DiskFullGate, DiskSpace, SST_COMPACTION_BYTES};
+use quorate_machine::full_disk::{DiskFullGate, DiskSpace};
 use quorate_machine::threads::debug_assert_may_block;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::PropName;
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    DBCompressionType, FlushOptions, IngestExternalFileOptions, LogLevel, ReadOptions, ReadTier, SstFileWriter,
-    WriteBatch, WriteOptions,
+    BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, FlushOptions,
+    IngestExternalFileOptions, ReadOptions, ReadTier, SstFileWriter, WriteBatch, WriteOptions,
 };
 
+use super::settings::{BLOCK_BYTES, SST_FILE_BYTES, block_cache, family_settings, settings, write_buffer_bytes};
 use super::{Backend, Batch, Engine, Error, Family, RowKey, RowVisitor, SizeCheck, View};
 use crate::integrity::corruption::CorruptionTracker;
 use crate::options::Options;
 use crate::state::meta;
 
-/// Maximum memtable size of the column families other than [`Family::Key`]. They have little data, but the applied
-/// position is written with every batch, and a full memtable causes a flush of all column families. This size is enough
-/// for about 80,000 batches. The memory is allocated only as the memtable fills.
-const SMALL_WRITE_BUFFER_BYTES: usize = 16 << 20;
-/// Arena block size of the memtables. RocksDB rarely makes other allocations this large, so the allocator can
-/// special-case them.
-pub const MEMTABLE_BLOCK_BYTES: usize = 2 << 20;
-/// Uncompressed size of a block in an SST file. The rows of a key range are scattered over the history, so a read
-/// usually needs only one row of a block. Larger blocks would take more time to decompress and more space in the cache.
-const BLOCK_BYTES: usize = 4 << 10;
-/// Number of entries between restart points in the index block of an SST file. RocksDB's default of 1 disables delta
-/// encoding. Index blocks must be small to stay in the cache, because a miss reads the file's whole index.
-const INDEX_RESTART_INTERVAL: i32 = 16;
-/// An estimated entry charge of 0 makes HyperClockCache grow its hash table on demand, instead of allocating 2 MiB up
-/// front.
-const AUTO_ENTRY_CHARGE: usize = 0;
 /// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
 const MAX_STEPS_BEFORE_SEEK: u32 = 16;
 /// Number of rows in one multi-get. RocksDB splits larger ones into batches of this size.
@@ -59,21 +43,12 @@ const ESTIMATED_ROW_BYTES: usize = 512;
 /// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads
 /// need.
 const MAX_CACHED_READ_ROWS: usize = 8192;
-/// Number of L0 files at which writes stall.
-const LEVEL_ZERO_FILES_MAX: i32 = 36;
 /// Unit of `st_blocks`.
 const DISK_BLOCK_BYTES: u64 = 512;
 /// Space that a flush needs in addition to its rows: the metadata blocks of each SST file, and the `MANIFEST` update.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 /// Number of bytes that a scan reads ahead.
 const READAHEAD_BYTES: usize = 1 << 20;
-/// Writeback of an SST file starts after this many bytes. One fsync of the whole file would stall the WAL's fsyncs.
-const WRITEBACK_BYTES: u64 = 1 << 20;
-/// Size of the SST files that compactions write.
-const SST_FILE_BYTES: u64 = SST_COMPACTION_BYTES / 4;
-/// Size above which RocksDB rewrites a `MANIFEST` that is mostly obsolete. Every Raft snapshot contains that file, and
-/// the default is 1 GiB.
-const MAX_MANIFEST_BYTES: usize = 2 << 20;
 
 /// RocksDB on the machine's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -107,6 +82,8 @@ pub struct RocksBackend {
     /// random on each open, because RocksDB guarantees unique SST file names only while the database stays open.
     source: u64,
     written_bytes: AtomicU64,
+    cache: Cache,
+    write_buffer_bytes: AtomicUsize,
     corruption: CorruptionTracker,
     disk_full_gate: DiskFullGate,
 }
@@ -131,18 +108,25 @@ impl RocksBackend {
     /// Opens the database in `dir`, or creates it if `dir` doesn't exist.
     pub fn open(dir: &Path, options: &Options) -> Result<Self, Error> {
         check_current(dir)?;
-        let (database, families) = settings(options).map_err(open_error)?;
+        let cache = block_cache(options);
+        let (database, families) = settings(options, &cache).map_err(open_error)?;
         let db = DB::open_cf_descriptors(&database, dir, families).map_err(open_error)?;
-        Ok(Self::new(db, dir, options.corruption.clone(), options.disk_full_gate.clone()))
+        Ok(Self::new(db, dir, cache, options.clone()))
     }
 
     /// Opens the database in `dir` read-only.
     pub fn open_read_only(dir: &Path, options: &Options) -> Result<Self, Error> {
-        let (database, families) = settings(options).map_err(open_error)?;
+        let cache = block_cache(options);
+        let (database, families) = settings(options, &cache).map_err(open_error)?;
         // The database may be another member's snapshot, so don't report its corruption as this store's.
         let corruption = CorruptionTracker::default();
         let db = DB::open_cf_descriptors_read_only(&database, dir, families, false).map_err(open_error)?;
-        Ok(Self::new(db, dir, corruption, DiskFullGate::default()))
+        Ok(Self::new(
+            db,
+            dir,
+            cache,
+            Options { corruption, disk_full_gate: DiskFullGate::default(), ..options.clone() },
+        ))
     }
 
     /// Returns the row `meta::APPLIED`, which exists as soon as the store has applied an entry.
@@ -156,7 +140,7 @@ impl RocksBackend {
         self.db.live_files().is_ok_and(|files| files.iter().all(|file| size(&file.name) == Some(file.size as u64)))
     }
 
-    fn new(db: DB, dir: &Path, corruption: CorruptionTracker, disk_full_gate: DiskFullGate) -> Self {
+    fn new(db: DB, dir: &Path, cache: Cache, options: Options) -> Self {
         debug_assert_may_block();
         let mut write = WriteOptions::default();
         write.disable_wal(true);
@@ -168,8 +152,10 @@ impl RocksBackend {
             discard: DeleteOnDrop { dir: dir.to_owned(), is_armed: AtomicBool::new(false) },
             source: rand::random(),
             written_bytes: AtomicU64::new(0),
-            corruption,
-            disk_full_gate,
+            cache,
+            write_buffer_bytes: options.write_buffer_bytes.into(),
+            corruption: options.corruption,
+            disk_full_gate: options.disk_full_gate,
         }
     }
 
@@ -346,7 +332,7 @@ impl RocksBackend {
 /// Writes and fsyncs an SST file of key rows, which avoids the write amplification of flushes and compactions. Returns
 /// an error if `rows` aren't sorted by key.
 pub(crate) fn write_sst_file(path: &Path, rows: &[(RowKey, Bytes)], options: &Options) -> Result<(), Error> {
-    let mut settings = family_settings(Family::Key, options, &Cache::new_hyper_clock_cache(1 << 20, BLOCK_BYTES));
+    let mut settings = family_settings(Family::Key, options, &Cache::new_hyper_clock_cache(1 << 20, BLOCK_BYTES))?;
     // The file is ingested into the bottommost level, which is compressed.
     settings.set_compression_type(DBCompressionType::Lz4);
     let mut writer = SstFileWriter::create(&settings);
@@ -538,6 +524,23 @@ impl Backend for RocksBackend {
         self.total_property(rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES)
     }
 
+    fn cached_bytes(&self) -> usize {
+        self.cache.get_usage()
+    }
+
+    fn resize(&self, options: &Options) -> Result<(), Error> {
+        self.cache.clone().set_capacity(options.cache_bytes);
+        // Each call below writes an `OPTIONS` file.
+        if self.write_buffer_bytes.load(Ordering::Relaxed) != options.write_buffer_bytes {
+            for family in Family::ALL {
+                let bytes = write_buffer_bytes(family, options).to_string();
+                self.db.set_options_cf(self.family(family)?, &[("write_buffer_size", &bytes)])?;
+            }
+            self.write_buffer_bytes.store(options.write_buffer_bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Relaxed)
     }
@@ -599,68 +602,10 @@ impl Backend for RocksBackend {
     }
 }
 
-fn settings(
-    options: &Options,
-) -> Result<(rocksdb::Options, [ColumnFamilyDescriptor; Family::ALL.len()]), rocksdb::Error> {
-    let mut database = quorate_rocksdb::options()?;
-    database.create_if_missing(true);
-    database.create_missing_column_families(true);
-    database.set_atomic_flush(true);
-    database.set_paranoid_checks(true);
-    database.set_max_open_files(options.max_open_files);
-    // The default starts 15 threads for each column family, although RocksDB opens most files on first use.
-    database.set_max_file_opening_threads(1);
-    database.set_max_background_jobs(2);
-    database.set_bytes_per_sync(WRITEBACK_BYTES);
-    // Only one thread writes at a time, so support for concurrent writes would only cost time.
-    database.set_allow_concurrent_memtable_write(false);
-    database.set_max_manifest_file_size(MAX_MANIFEST_BYTES);
-    database.set_keep_log_file_num(2);
-    database.set_max_log_file_size(1 << 20);
-    database.set_log_level(LogLevel::Warn);
-    database.set_stats_dump_period_sec(0);
-    let cache = Cache::new_hyper_clock_cache(options.cache_bytes, AUTO_ENTRY_CHARGE);
-    let families =
-        Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family_settings(family, options, &cache)));
-    Ok((database, families))
-}
-
-fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb::Options {
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
-    table.set_block_size(BLOCK_BYTES);
-    table.set_index_block_restart_interval(INDEX_RESTART_INTERVAL);
-    table.set_cache_index_and_filter_blocks(true);
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    table.set_format_version(6);
-    let mut settings = rocksdb::Options::default();
-    settings.set_block_based_table_factory(&table);
-    settings.set_compression_type(DBCompressionType::None);
-    settings.set_bottommost_compression_type(DBCompressionType::Lz4);
-    // One memtable receives writes while two others are flushed. With a higher limit, RocksDB would slow writers down
-    // before it stops them.
-    settings.set_max_write_buffer_number(3);
-    // Make RocksDB stop writes under backpressure, but never merely delay them. The writer can wait for a stop to end
-    // before it locks the store (`wait_writable`). A delay would happen while it holds that lock, and block readers.
-    settings.set_level_zero_slowdown_writes_trigger(LEVEL_ZERO_FILES_MAX);
-    settings.set_level_zero_stop_writes_trigger(LEVEL_ZERO_FILES_MAX);
-    settings.set_soft_pending_compaction_bytes_limit(0);
-    // Keep RocksDB compactions small, so that they still fit on a nearly full disk. A compaction needs extra space,
-    // because it deletes its input files only when it finishes. The base level is as large as the four L0 files that
-    // trigger a compaction.
-    settings.set_max_bytes_for_level_base(SST_COMPACTION_BYTES / 2);
-    settings.set_max_compaction_bytes(SST_COMPACTION_BYTES / 2);
-    settings.set_target_file_size_base(SST_FILE_BYTES);
-    settings.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
-    settings.set_write_buffer_size(match family {
-        Family::Key => options.write_buffer_bytes,
-        _ => SMALL_WRITE_BUFFER_BYTES.min(options.write_buffer_bytes),
-    });
-    settings
-}
-
 #[cfg(test)]
 mod tests {
+    use quorate_machine::full_disk::SST_COMPACTION_BYTES;
+
     use super::*;
 
     fn open() -> (tempfile::TempDir, RocksBackend) {

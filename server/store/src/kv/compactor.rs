@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -222,6 +223,7 @@ impl CompactionJob {
                 tracing::warn!(error = &error as &dyn std::error::Error, "cannot read the size of compacted rows");
             }
         }
+        shared.has_removed_old_rows.fetch_or(!superseded.is_empty(), Ordering::Relaxed);
         // Delete the superseded key versions even if their size couldn't be read. They are already removed from the
         // index, so no later step would find them. Left on disk, they could resurrect a deleted key at the next
         // restart.

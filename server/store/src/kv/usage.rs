@@ -50,7 +50,7 @@ impl Store {
 pub fn of_dir(dir: &Path, tree: TreeBuilder) -> Result<UsageResponse, Error> {
     let options = Options::default();
     let rows = StoreDir::find_db_path(options.engine.disk(), dir)?;
-    let state = open::restore(options.engine.open_read_only(&rows, &options)?)?;
+    let state = open::restore(options.engine.open_read_only(&rows, &options)?, &options)?;
     Ok(of_index(&state.index, state.revision, state.compacted, tree))
 }
 

@@ -3,6 +3,7 @@
 //! The usage isn't stored. It always equals [`Index::usage`], which depends only on the applied entries, so members
 //! agree on it whenever they restart, install a snapshot or remove compacted rows.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::ops::ControlFlow;
@@ -76,6 +77,27 @@ impl Quotas {
             usage: Maxima::from_iter(figures(*usage)).by_name(),
         };
         self.0.iter().map(rule).collect()
+    }
+
+    /// Returns the `count` maxima with the highest usage. Each has its prefix, name, usage and value.
+    pub fn fullest(&self, count: usize) -> Vec<(Bytes, &'static str, u64, u64)> {
+        let mut all = Vec::new();
+        for Tracked { prefix, maxima, usage, .. } in &self.0 {
+            all.extend(
+                figures(*usage)
+                    .into_iter()
+                    .filter_map(|(maximum, used)| Some((prefix, maximum, used, maxima[maximum]?))),
+            );
+        }
+        if count < all.len() {
+            all.select_nth_unstable_by_key(count, |(_, _, used, value)| {
+                Reverse(used.saturating_mul(1000) / value.max(&1))
+            });
+        }
+        all.into_iter()
+            .take(count)
+            .map(|(prefix, maximum, used, value)| (prefix.clone(), maximum.name(), used, value))
+            .collect()
     }
 
     /// Checks the net effect of a request's writes on the quotas under which it puts a key.

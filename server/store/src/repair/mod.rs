@@ -82,7 +82,7 @@ fn read_all(rows: &Path, options: &Options) -> Result<VerifiedStore, Error> {
     for family in [Family::Meta, Family::Auth] {
         open::for_each(&*backend, family, |_, _| Ok(()))?;
     }
-    let state = open::restore(backend)?;
+    let state = open::restore(backend, &Options::default())?;
     Ok(VerifiedStore { applied: state.applied, revision: state.revision })
 }
 

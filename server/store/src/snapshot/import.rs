@@ -23,8 +23,8 @@ use crate::{
     state::meta,
 };
 
-/// Bytes of rows per SST file. An import holds up to three times as much in memory.
-const SST_FILE_BYTES: usize = 32 << 20;
+/// Memory of a row besides its key and value.
+const ROW_OVERHEAD_BYTES: usize = size_of::<(RowKey, Bytes)>();
 
 /// An import in progress. The store can be opened after [`Import::finish`].
 pub struct Import {
@@ -32,6 +32,8 @@ pub struct Import {
     backend: RocksBackend,
     batch: Batch,
     batch_bytes: usize,
+    /// Memory of the rows of one SST file. An import holds up to three times as much.
+    max_batch_bytes: usize,
     newest: i64,
     policy: Format,
     metadata: ImportMeta,
@@ -83,6 +85,7 @@ pub fn import(dir: &Path, options: &Options) -> Result<Import, Error> {
         backend,
         batch: Batch::default(),
         batch_bytes: 0,
+        max_batch_bytes: 2 * options.write_buffer_bytes,
         newest: 1,
         policy: Format::Empty,
         // etcd 3.4 doesn't store the term.
@@ -115,8 +118,8 @@ impl Import {
             Bucket::AuthRoles => self.put_row(Family::AuthRoles, key, value),
             Bucket::AuthUsers => self.put_row(Family::AuthUsers, key, value),
         }
-        self.batch_bytes += key.len() + value.len();
-        if self.batch_bytes >= SST_FILE_BYTES { self.write() } else { Ok(()) }
+        self.batch_bytes += ROW_OVERHEAD_BYTES + key.len() + value.len();
+        if self.batch_bytes >= self.max_batch_bytes { self.write() } else { Ok(()) }
     }
 
     /// Returns the applied position and the membership found so far.

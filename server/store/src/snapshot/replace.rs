@@ -40,7 +40,7 @@ impl Store {
     /// history. This takes as long as opening a store of that size. This store stays available in the meantime.
     pub fn prepare(&self, dir: &Path) -> Result<PreparedSnapshot, Error> {
         let options = &self.shared.options;
-        let mut state = open::restore(options.engine.open_read_only(dir, options)?)?;
+        let mut state = open::restore(options.engine.open_read_only(dir, options)?, options)?;
         if !extends_history(&state, &self.shared)? {
             return Err(Error::DivergedHistory);
         }

@@ -269,11 +269,11 @@ impl Cursor {
         if self.watchers.len() >= options.max_watchers_per_stream {
             return Err(CreateError::StreamFull { limit: options.max_watchers_per_stream });
         }
-        let watchers = &self.hub.counters().watchers;
-        let reserve = if self.is_root { options.max_watchers.div_ceil(10) } else { 0 };
-        if watchers.fetch_add(1, Ordering::Relaxed) >= (options.max_watchers + reserve) as i64 {
+        let (watchers, limit) = (&self.hub.counters().watchers, self.hub.max_watchers());
+        let reserve = if self.is_root { limit.div_ceil(10) } else { 0 };
+        if watchers.fetch_add(1, Ordering::Relaxed) >= (limit + reserve) as i64 {
             watchers.fetch_sub(1, Ordering::Relaxed);
-            return Err(CreateError::MemberFull { limit: options.max_watchers });
+            return Err(CreateError::MemberFull { limit });
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_machine::mark;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::inbox::{Inbox, RevisionSpan};
 use super::large::Budget;
@@ -45,8 +45,10 @@ pub struct Options {
     pub batch_bytes: usize,
     /// A revision that takes more memory on one stream is large: it needs a share of `budget_bytes`. Default 4 MiB.
     pub large_bytes: usize,
-    /// Memory for the responses with large revisions, on all streams. A watcher that alone needs more is cancelled.
+    /// Memory for the responses with large revisions, on all streams.
     pub budget_bytes: usize,
+    /// By how much one watcher at a time may exceed `budget_bytes`. If it needs more, it is cancelled. Default 0.
+    pub excess_bytes: usize,
     /// Memory for the watched events of a revision that is being applied. If they take more, watchers read them from
     /// history.
     pub watched_bytes: usize,
@@ -70,6 +72,7 @@ impl Options {
             batch_bytes: 64 << 10,
             large_bytes: 4 << 20,
             budget_bytes: limit_bytes / 4,
+            excess_bytes: 0,
             watched_bytes: limit_bytes / 8,
         }
     }
@@ -120,7 +123,9 @@ pub struct Backlog {
 
 #[derive(Debug)]
 struct Shared {
+    /// The first options. [`Hub::resize`] changes `ring`, `budget` and `resized` instead.
     options: Options,
+    resized: Mutex<Options>,
     counters: Counters,
     /// The newest published revision. Changes only while `index` is locked.
     revision: AtomicI64,
@@ -149,6 +154,7 @@ impl Hub {
             ring: RwLock::new(Ring::new(options.ring_bytes, revision)),
             history_readers: Arc::new(Semaphore::new(options.history_readers.max(1))),
             budget: Budget::new(options.budget_bytes),
+            resized: Mutex::new(options.clone()),
             options,
             counters: Counters::default(),
             revision: AtomicI64::new(revision),
@@ -278,6 +284,41 @@ impl Hub {
         self.shared.ring.read().bytes()
     }
 
+    /// Returns the memory that streams have reserved for large revisions.
+    pub fn reserved_bytes(&self) -> usize {
+        self.budget().reserved_bytes()
+    }
+
+    /// Returns the number of streams that wait for that memory.
+    pub fn waiting_streams(&self) -> usize {
+        self.budget().waiting()
+    }
+
+    /// Changes when their queue doesn't move. Streams whose clients don't read should then end, within 20 s.
+    pub fn stalls(&self) -> watch::Receiver<()> {
+        self.budget().stalls()
+    }
+
+    /// Adopts the options that depend on the member's memory.
+    pub(crate) fn resize(&self, options: &Options) {
+        self.shared.resized.lock().clone_from(options);
+        self.shared.ring.write().set_limit(options.ring_bytes);
+        self.budget().resize(options.budget_bytes);
+    }
+
+    pub(super) fn max_watchers(&self) -> usize {
+        self.shared.resized.lock().max_watchers
+    }
+
+    pub(super) fn max_watched_bytes(&self) -> usize {
+        self.shared.resized.lock().watched_bytes
+    }
+
+    pub(super) fn max_response_bytes(&self) -> usize {
+        let options = self.shared.resized.lock();
+        options.budget_bytes + options.excess_bytes
+    }
+
     pub(super) fn options(&self) -> &Options {
         &self.shared.options
     }
@@ -295,7 +336,7 @@ impl Hub {
     /// Lowers a limit of one stream, so that the unreserved memory of all streams is at most as large as the budget.
     pub(super) fn per_stream(&self, max_bytes: usize) -> usize {
         let all_bytes = self.counters().streams() as usize * self.options().max_unreserved_bytes();
-        max_bytes.div_ceil(all_bytes.div_ceil(self.options().budget_bytes.max(1)).clamp(1, MAX_SHRINK))
+        max_bytes.div_ceil(all_bytes.div_ceil(self.budget().total_bytes().max(1)).clamp(1, MAX_SHRINK))
     }
 
     pub(super) fn budget(&self) -> &Budget {

@@ -115,6 +115,10 @@ impl Ring {
         self.complete_from = self.complete_from.max(slot.revision() + 1);
     }
 
+    pub(super) fn set_limit(&mut self, limit_bytes: usize) {
+        self.limit_bytes = limit_bytes;
+    }
+
     pub(super) fn clear(&mut self, revision: i64) {
         *self = Self::new(self.limit_bytes, revision);
     }

@@ -90,7 +90,7 @@ impl Fixture {
     }
 
     pub fn prepare(&self) -> Result<Option<Import>, Error> {
-        let options = ImportOptions { max_learners: 1, discard_v2_keys: false };
+        let options = ImportOptions { max_learners: 1, discard_v2_keys: false, write_buffer_bytes: 16 << 20 };
         Import::prepare(self.data_dir(), self.layout.clone(), options)
     }
 

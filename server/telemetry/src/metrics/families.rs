@@ -105,14 +105,6 @@ pub(super) fn server(b: &mut Builder) -> Server {
         quota_backend_bytes: b.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes"),
         heartbeat_send_failures: b
             .counter("etcd_server_heartbeat_send_failures_total", "Heartbeats the leader could not send in time"),
-        response_pool_bytes: b
-            .gauge("quorate_response_pool_bytes", "Size of each of the two memory pools for large responses"),
-        buffered_response_bytes: b.gauge("quorate_response_buffered_bytes", "Memory reserved by buffered responses"),
-        streamed_response_bytes: b.gauge("quorate_response_streamed_bytes", "Memory reserved by streamed responses"),
-        waiting_reads: b.gauge("quorate_response_waiting_reads", "Reads that wait for memory"),
-        streamed_reads: b.counter("quorate_response_streamed_total", "Reads that could not be buffered at once"),
-        stalled_responses: b
-            .counter("quorate_response_stalled_total", "Responses ended because their clients stopped reading"),
         slow_apply: b.counter("etcd_server_slow_apply_total", "Log entries that took too long to apply"),
         slow_read_indexes: b
             .counter("etcd_server_slow_read_indexes_total", "Read index requests that did not finish in time"),
@@ -321,4 +313,13 @@ pub(super) fn placeholders(b: &mut Builder) {
     b.counters("etcd_debugging_store_writes_total", NO_V2).get_or_create_owned(&[("action", "set".to_owned())]);
     let go_version = b.gauges("etcd_server_go_version", "Always 0: Quorate isn't written in Go");
     go_version.get_or_create_owned(&[("server_go_version", "none".to_owned())]);
+}
+
+/// Percent-encodes a user's text, because prometheus-client doesn't escape label values.
+pub(super) fn label_value(text: &[u8]) -> String {
+    let encode = |&byte: &u8| match byte.is_ascii_graphic() && !b"\"\\%".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.iter().map(encode).collect()
 }

@@ -7,6 +7,7 @@
 mod audit;
 mod client_version;
 mod families;
+mod memory;
 mod operations;
 mod peer;
 mod process;
@@ -21,6 +22,7 @@ pub use audit::Audit;
 pub use client_version::ClientVersions;
 use families::Builder;
 pub use families::{HistogramFamily, Labels};
+pub use memory::Memory;
 pub use operations::OpHistograms;
 use parking_lot::Mutex;
 pub use peer::{Peer, Peers};
@@ -50,6 +52,7 @@ pub struct Metrics {
     pub takeover: Takeover,
     pub audit: Audit,
     pub tenants: Tenants,
+    pub memory: Memory,
     process: Process,
     text: text::TextEncoder,
     hooks: Mutex<Vec<Hook>>,
@@ -70,12 +73,6 @@ pub struct Server {
     pub proposals_failed: Counter,
     pub quota_backend_bytes: Gauge,
     pub heartbeat_send_failures: Counter,
-    pub response_pool_bytes: Gauge,
-    pub buffered_response_bytes: Gauge,
-    pub streamed_response_bytes: Gauge,
-    pub waiting_reads: Gauge,
-    pub streamed_reads: Counter,
-    pub stalled_responses: Counter,
     pub slow_apply: Counter,
     pub slow_read_indexes: Counter,
     pub read_indexes_failed: Counter,
@@ -200,7 +197,7 @@ impl Metrics {
         let (server, network, disk, mvcc, lease, watch_send_loop, proxy, rpcs, peers, process) = metrics;
         let takeover = Takeover::new(b);
         let audit = Audit::new(b);
-        let tenants = Tenants::new(b);
+        let (tenants, memory) = (Tenants::new(b), Memory::new(b));
         families::placeholders(b);
         let text = builder.finish();
         let hooks = Mutex::default();
@@ -217,6 +214,7 @@ impl Metrics {
             takeover,
             audit,
             tenants,
+            memory,
             process,
             text,
             hooks,

@@ -4,7 +4,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::families::{Builder, Labels};
+use super::families::{Builder, Labels, label_value};
 
 #[derive(Clone, Default)]
 pub struct Tenants {
@@ -29,22 +29,17 @@ impl Tenants {
     }
 
     /// Replaces the reported quotas. Each is given as its prefix, the name of a maximum, the usage and the maximum.
-    pub fn set_quotas<'a>(&self, quotas: impl Iterator<Item = (&'a [u8], &'a str, u64, u64)>) {
+    pub fn set_quotas(&self, quotas: Vec<(impl AsRef<[u8]>, &str, u64, u64)>) {
         self.quota_usage.clear();
         self.quota_maximum.clear();
         for (prefix, name, usage, maximum) in quotas {
             for (family, value) in [(&self.quota_usage, usage), (&self.quota_maximum, maximum)] {
-                family.get_or_create(&labels(prefix, name)).set(value.try_into().unwrap_or(i64::MAX));
+                family.get_or_create(&labels(prefix.as_ref(), name)).set(value.try_into().unwrap_or(i64::MAX));
             }
         }
     }
 }
 
-/// Percent-encodes the subject, because prometheus-client doesn't escape label values.
 fn labels(subject: &[u8], maximum: &str) -> Labels<2> {
-    let encode = |&byte: &u8| match byte.is_ascii_graphic() && !b"\"\\%".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    [("subject", subject.iter().map(encode).collect()), ("maximum", maximum.to_owned())]
+    [("subject", label_value(subject)), ("maximum", maximum.to_owned())]
 }

@@ -119,7 +119,7 @@ async fn run(client: LocalClient, params: Params, cancel: CancellationToken) -> 
     let Enqueued { header, put_revision, created, is_first } = enqueued;
     let (revision, is_new) = (created.unwrap_or(put_revision), created.is_none());
     let (acknowledge, mut acknowledged) = mpsc::channel(1);
-    let effect = Effect::Acquired(acknowledge);
+    let effect = Effect::Acquired { key: key.clone(), lost_error: params.lost_error, acknowledge };
     let won =
         Acquired { key: key.clone(), revision, lease: lease.id, put_header: header, acquired_header: header, effect };
     if is_first && !is_new {

@@ -58,7 +58,7 @@ impl LocalClient {
 
     pub(super) async fn delete(&self, key: Bytes) -> Result<pb::DeleteRangeResponse, Status> {
         let request = pb::DeleteRangeRequest { key, ..Default::default() };
-        self.services.kv.delete_range(&self.credentials(), request).await
+        Ok(self.services.kv.delete_range(&self.credentials(), request).await?.message)
     }
 
     pub(super) async fn grant(&self, ttl: i64) -> Result<i64, Status> {

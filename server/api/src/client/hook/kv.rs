@@ -33,7 +33,7 @@ macro_rules! unary {
         if reply.is_large() {
             Box::pin(large::respond(reply, call.recipient())).await
         } else {
-            Ok(Response::new(reply.message))
+            Ok(reply.into_small_response())
         }
     }};
 }
@@ -51,7 +51,8 @@ impl PendingCall {
     fn recipient(&mut self) -> Recipient {
         Recipient {
             client: self.member.client(&self.credentials),
-            memory: self.member.response_memory().clone(),
+            memory: self.member.memory().clone(),
+            account: self.credentials.remote.account.clone(),
             page_reads: self.member.page_reads().clone(),
             _permit: self.permit.take(),
         }
@@ -74,7 +75,7 @@ impl Kv for Hooked<kv::Service> {
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        unary!(self.delete_range(request), "DeleteRange", Reply::from)
+        unary!(self.delete_range(request), "DeleteRange")
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {

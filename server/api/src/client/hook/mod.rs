@@ -183,6 +183,7 @@ impl PendingCall {
         if !was_recorded || (call.client.user.is_none() && self.credentials.token.is_some()) {
             call.client = self.member.client(&self.credentials);
         }
+        call.outcome.lacks_login = call.client.name().is_empty() && self.member.store().auth().enabled();
         if is_slow {
             slow::log(call);
         }

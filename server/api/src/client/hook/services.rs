@@ -33,7 +33,7 @@ async fn unary<T: Summarize>(mut call: PendingCall, handler: Handler<'_, T>) -> 
     let effect = response.extensions_mut().remove::<Effect>().inspect(|effect| effect.describe(&mut call.request.call));
     call.finish().await?;
     if let Some(effect) = effect {
-        effect.acknowledge();
+        effect.acknowledge(call.member.store())?;
     }
     Ok(response)
 }
@@ -179,7 +179,8 @@ hooked! {
 hooked! {
     impl tenants::tenants_server::Tenants, "quorate.tenants.Tenants" for client::policy::Service {
         unary "Get" get(tenants::GetRequest) -> tenants::GetResponse;
-        unary "Set" set(tenants::SetRequest) -> tenants::SetResponse;
+        // Audit filters know this name from the Policy service.
+        unary "Update" set(tenants::SetRequest) -> tenants::SetResponse;
         unary "Disconnect" disconnect(tenants::DisconnectRequest) -> tenants::DisconnectResponse;
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod read_limiter;
 pub(crate) mod read_timer;
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use large::Reply;
@@ -64,7 +65,8 @@ impl Service {
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
         let response = self.reads.time_store_read(pin!(self.read(credentials, request))).await?;
-        permit.confirm(&self.member)?;
+        let response = response.paced(credentials.remote.account.as_ref(), || self.read(credentials, request)).await?;
+        self.member.confirm_or_authorize(permit, credentials, authorize).await?;
         Ok(response)
     }
 
@@ -72,7 +74,7 @@ impl Service {
     async fn authorized_read_txn(
         &self,
         credentials: &Credentials,
-        request: pb::TxnRequest,
+        request: Arc<pb::TxnRequest>,
     ) -> Result<Reply<pb::TxnResponse>, Status> {
         let revision = ranges(&request).map(|range| range.revision).max().unwrap_or(0);
         self.prepare_read(check::is_serializable(&request), revision).await?;
@@ -80,9 +82,9 @@ impl Service {
         let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &mut |_| Ok(()));
         let permit = self.member.authorize(credentials, authorize).await?;
         let is_long = self.has_long_range(&request);
-        let response =
-            Box::pin(large::read(&self.member, || self.member.client(credentials), is_long, request)).await?;
-        permit.confirm(&self.member)?;
+        let read = || large::read(&self.member, || self.member.client(credentials), is_long, request.clone());
+        let response = Box::pin(read()).await?.paced(credentials.remote.account.as_ref(), read).await?;
+        self.member.confirm_or_authorize(permit, credentials, authorize).await?;
         Ok(response)
     }
 
@@ -203,14 +205,17 @@ impl Service {
         &self,
         credentials: &Credentials,
         request: pb::DeleteRangeRequest,
-    ) -> Result<pb::DeleteRangeResponse, Status> {
+    ) -> Result<Reply<pb::DeleteRangeResponse>, Status> {
         check::delete_range(&request)?;
         let _span = traces::child_span("delete_range", Vec::new);
+        let success = vec![pb::RequestOp { request: Some(Op::RequestDeleteRange(request.clone())) }];
+        let as_txn = pb::TxnRequest { success, ..Default::default() };
+        let reservation = large::reserve_for_write(&self.member, credentials, &as_txn).await?;
         let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
         let response = self.member.propose(credentials, request).await?;
         let apply::Response::DeleteRange(mut response) = response else { return Err(status::wrong_response()) };
         self.member.fill_header(&mut response.header);
-        Ok(response)
+        Ok(Reply::from(response).with_reservation(reservation))
     }
 
     pub async fn txn(
@@ -222,15 +227,16 @@ impl Service {
         let _span = traces::child_span("txn", || txn_attributes(&request));
         let mut response = if check::is_read_only(&request) {
             let describe = read_timer::describe_txn(&request);
-            let read = pin!(self.authorized_read_txn(credentials, request));
+            let read = pin!(self.authorized_read_txn(credentials, request.into()));
             let client = || self.member.client(credentials);
             self.reads.timed(Operation::ReadonlyTxn, read, client, describe, read_timer::describe_txn_response).await?
         } else {
             self.member.check_quota(quota::txn(&request)).await?;
+            let reservation = large::reserve_for_write(&self.member, credentials, &request).await?;
             let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
             let response = self.member.propose(credentials, request).await?;
             let apply::Response::Txn(response) = response else { return Err(status::wrong_response()) };
-            response.into()
+            Reply::from(response).with_reservation(reservation)
         };
         self.member.fill_header(&mut response.message.header);
         Ok(response)

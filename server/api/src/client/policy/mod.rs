@@ -63,7 +63,9 @@ impl Policy for Service {
     }
 
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<UpdateResponse>, Status> {
-        let (credentials, UpdateRequest { changes }) = Credentials::split(request);
+        let (credentials, UpdateRequest { mut changes }) = Credentials::split(request);
+        // This service doesn't show the default limit, whose user is empty.
+        changes.retain(|change| !matches!(&change.change, Some(Change::RemoveUserLimit(user)) if user.is_empty()));
         changes.iter().try_for_each(validate)?;
         let caller = self.check_admin(&credentials).await?;
         update::propose(&self.member, caller, Update { changes, ..Update::default() }, None).await?;

@@ -22,6 +22,8 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 
 use super::service::ResponseStream;
+use super::stall;
+use crate::client::Member;
 use crate::client::kv::large::{GRPC_HEADER_BYTES, check_size};
 use crate::coop;
 
@@ -45,9 +47,10 @@ pub(super) fn respond(responses: ResponseStream) -> Response<ResponseStream> {
 }
 
 /// Replaces tonic's body, if the response opens a watch stream.
-pub fn stream_body(mut response: http::Response<Body>) -> http::Response<Body> {
+pub fn stream_body(mut response: http::Response<Body>, member: &Member) -> http::Response<Body> {
     if let Some(Unencoded(responses)) = response.extensions_mut().remove() {
-        *response.body_mut() = Body::new(Frames { responses: responses.lock().take(), ..Frames::default() });
+        let body = Body::new(Frames { responses: responses.lock().take(), ..Frames::default() });
+        *response.body_mut() = stall::end_if_unread(body, member.store().watch().stalls(), member.memory().clone());
     }
     response
 }

@@ -13,6 +13,7 @@ mod responses;
 mod send_timer;
 mod service;
 mod session;
+mod stall;
 mod termination;
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ const QUEUED_BATCHES: usize = 2;
 #[derive(Default)]
 pub struct Builder {
     batch: Batch,
+    /// Empty while there is a worker.
+    index: Index,
     worker: Option<Worker>,
 }
 
@@ -24,7 +26,7 @@ impl Builder {
     pub fn push(&mut self, key: &[u8], row: RestoredRow) -> io::Result<()> {
         self.batch.push(key, row);
         if self.batch.is_full() {
-            let worker = self.worker.take().map_or_else(Worker::start, Ok)?;
+            let worker = self.worker.take().map_or_else(|| Worker::start(mem::take(&mut self.index)), Ok)?;
             // This fails only if the thread has panicked, which `finish` propagates.
             let _ = worker.batches.send(self.batch.take());
             self.worker = Some(worker);
@@ -32,8 +34,14 @@ impl Builder {
         Ok(())
     }
 
+    /// Returns the memory of the rows so far.
+    pub fn memory_bytes(&mut self) -> usize {
+        self.index = mem::take(self).finish();
+        self.index.memory_bytes()
+    }
+
     pub fn finish(self) -> Index {
-        self.batch.add_to(self.worker.map(Worker::join).unwrap_or_default())
+        self.batch.add_to(self.worker.map_or(self.index, Worker::join))
     }
 }
 
@@ -43,9 +51,9 @@ struct Worker {
 }
 
 impl Worker {
-    fn start() -> io::Result<Self> {
+    fn start(index: Index) -> io::Result<Self> {
         let (batches, received) = sync_channel::<Batch>(QUEUED_BATCHES);
-        let build = move || received.into_iter().fold(Index::new(), |index, batch| batch.add_to(index));
+        let build = move || received.into_iter().fold(index, |index, batch| batch.add_to(index));
         Ok(Self { batches, thread: thread::Builder::new().name("index".to_owned()).spawn(build)? })
     }
 

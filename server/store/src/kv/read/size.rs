@@ -2,11 +2,12 @@
 
 use std::iter::Sum;
 
-use quorate_proto::served::etcdserverpb::{self as pb, range_request::SortTarget};
+use quorate_proto::served::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request as Op};
 
-use super::pinned::KEYS_PER_LOCK;
+use super::pinned::{self, KEYS_PER_LOCK};
 use super::selection::{SelectedVersion, Selection, Totals};
 use crate::Store;
+use crate::kv::{TxnPathIter, txn_path};
 
 /// Memory of a buffered pair besides its key and value: its other fields, its row key and its list entries.
 pub(crate) const PAIR_OVERHEAD_BYTES: usize = 128;
@@ -39,6 +40,33 @@ impl Store {
             }
         }
     }
+
+    /// Estimates the response to a transaction, with the branches that it would take now.
+    pub fn txn_size(&self, request: &pb::TxnRequest) -> ReadSize {
+        // The transaction itself reports the error.
+        let path = pinned::read(&self.shared, |source| txn_path(source, request));
+        path.map(|path| self.branch_size(request, &mut path.iter())).unwrap_or_default()
+    }
+
+    fn branch_size(&self, request: &pb::TxnRequest, path: &mut TxnPathIter<'_>) -> ReadSize {
+        let operations = path.next_ops(request).1.iter().filter_map(|op| op.request.as_ref());
+        let size = |operation: &Op| match operation {
+            Op::RequestTxn(nested) => Some(self.branch_size(nested, path)),
+            _ => Some(self.read_size(&returned_range(operation)?)),
+        };
+        operations.filter_map(size).sum()
+    }
+}
+
+/// Returns the range of the pairs in an operation's response. Ignores nested transactions.
+pub fn returned_range(operation: &Op) -> Option<pb::RangeRequest> {
+    let (key, range_end) = match operation {
+        Op::RequestRange(range) if !range.count_only => return Some(range.clone()),
+        Op::RequestPut(put) if put.prev_kv => (put.key.clone(), Default::default()),
+        Op::RequestDeleteRange(delete) if delete.prev_kv => (delete.key.clone(), delete.range_end.clone()),
+        _ => return None,
+    };
+    Some(pb::RangeRequest { key, range_end, ..Default::default() })
 }
 
 impl ReadSize {

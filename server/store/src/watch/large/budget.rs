@@ -1,6 +1,7 @@
 //! The memory that all streams of a member share for large revisions.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -8,47 +9,88 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Size of a permit. A semaphore grants at most `u32::MAX` permits at once.
 const PERMIT_BYTES: usize = 1 << 10;
-/// A client that has stopped reading keeps its reservation. So a stream leaves a queue that hasn't moved for this long.
-const MAX_STALL: Duration = Duration::from_secs(30);
+/// A queue that hasn't moved for this long is reported as stalled.
+const STALL: Duration = Duration::from_secs(10);
+/// A slow client keeps its reservation. So a stream leaves the queue after this many reports in a row.
+const MAX_STALLS: usize = 3;
 
 #[derive(Debug)]
 pub struct Budget {
     free: Arc<Semaphore>,
-    total_bytes: usize,
+    total_bytes: AtomicUsize,
+    /// The free and the reserved permits. After a resize, they may exceed `total_bytes` for a while.
+    permits: AtomicUsize,
     /// Signals each end of a successful wait.
     granted: watch::Sender<()>,
+    stalled: watch::Sender<()>,
 }
 
 impl Budget {
     pub fn new(total_bytes: usize) -> Self {
+        let permits = permits(total_bytes) as usize;
         Self {
-            free: Arc::new(Semaphore::new(permits(total_bytes) as usize)),
-            total_bytes,
+            free: Arc::new(Semaphore::new(permits)),
+            total_bytes: total_bytes.into(),
+            permits: permits.into(),
             granted: watch::Sender::new(()),
+            stalled: watch::Sender::new(()),
         }
     }
 
+    /// Removes only free permits. A later call removes the others.
+    pub fn resize(&self, total_bytes: usize) {
+        let (before, wanted) = (self.permits.load(Relaxed), permits(total_bytes) as usize);
+        self.total_bytes.store(total_bytes, Relaxed);
+        self.free.add_permits(wanted.saturating_sub(before));
+        self.permits.store(before.max(wanted) - self.free.forget_permits(before.saturating_sub(wanted)), Relaxed);
+    }
+
     pub fn total_bytes(&self) -> usize {
-        self.total_bytes
+        self.total_bytes.load(Relaxed)
+    }
+
+    pub fn reserved_bytes(&self) -> usize {
+        self.permits.load(Relaxed).saturating_sub(self.free.available_permits()) * PERMIT_BYTES
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.granted.receiver_count()
+    }
+
+    pub fn stalls(&self) -> watch::Receiver<()> {
+        self.stalled.subscribe()
     }
 
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
-        Arc::clone(&self.free).try_acquire_many_owned(permits(bytes)).ok()
+        Arc::clone(&self.free).try_acquire_many_owned(permits(bytes.min(self.total_bytes()))).ok()
     }
 
-    /// Waits until `bytes` are free. Callers are served in order. Returns `None` if the queue has stalled.
+    /// Waits until `bytes` or the whole budget are free. Callers are served in order. Returns `None` if the queue stays
+    /// stalled.
     pub async fn reserve(&self, bytes: usize) -> Option<Reservation> {
-        let (acquire, granted) = (Arc::clone(&self.free).acquire_many_owned(permits(bytes)), self.granted.clone());
-        let mut moves = granted.subscribe();
+        let acquire = Arc::clone(&self.free).acquire_many_owned(permits(bytes.min(self.total_bytes())));
+        let (granted, stalled) = (self.granted.clone(), self.stalled.clone());
         // The timeout needs its own task: a connection stops polling a stream whose client doesn't read.
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
                 reservation = acquire => reservation.ok().inspect(|_| granted.send_replace(())),
-                () = async { while tokio::time::timeout(MAX_STALL, moves.changed()).await.is_ok() {} } => None,
+                () = report_stalls(granted.subscribe(), stalled) => None,
             }
         });
         AbortOnDropHandle::new(task).await.ok()?
+    }
+}
+
+async fn report_stalls(mut moves: watch::Receiver<()>, stalled: watch::Sender<()>) {
+    let mut stalls = 0;
+    while stalls < MAX_STALLS {
+        if tokio::time::timeout(STALL, moves.changed()).await.is_ok() {
+            stalls = 0;
+        } else {
+            stalls += 1;
+            stalled.send_replace(());
+        }
     }
 }
 
@@ -57,4 +99,22 @@ pub type Reservation = OwnedSemaphorePermit;
 
 fn permits(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn budget_shrinks_as_reservations_end() {
+        let budget = Budget::new(8 << 10);
+        let held = budget.try_reserve(6 << 10);
+        budget.resize(2 << 10);
+        assert_eq!((budget.reserved_bytes(), budget.free.available_permits()), (6 << 10, 0));
+        drop(held);
+        for kib in [2, 9] {
+            budget.resize(kib << 10);
+            assert_eq!((budget.reserved_bytes(), budget.free.available_permits()), (0, kib));
+        }
+    }
 }

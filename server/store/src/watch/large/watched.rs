@@ -22,7 +22,7 @@ impl WatchedEvents {
         self.complete_through.get_or_insert(hub.retain_watched(events));
         self.bytes += events.iter().map(Event::cost).sum::<usize>();
         self.events.append(events);
-        if self.bytes > hub.options().watched_bytes {
+        if self.bytes > hub.max_watched_bytes() {
             mark!("watch: watched events exceed their memory");
             (self.events, self.complete_through) = (Vec::new(), Some(0));
         }

@@ -1,12 +1,12 @@
 //! Responses that are too large to be encoded into one buffer.
 //!
-//! A [`mod@read`] reserves [`memory`], and returns a [`Reply`] whose pairs are buffered or still stored. Its
-//! [`sections`] are then encoded one frame at a time, as the client reads from the [`writer`].
+//! A [`mod@read`] or a [`mod@write`] reserves memory, and returns a [`Reply`] whose pairs are buffered or still stored.
+//! Its [`sections`] are then encoded one frame at a time, as the client reads from the [`writer`].
 
-mod memory;
 mod read;
 mod reply;
 mod sections;
+mod write;
 mod writer;
 
 use std::sync::Arc;
@@ -16,7 +16,6 @@ use futures::{StreamExt, TryStreamExt};
 use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::StreamBody;
-pub use memory::ResponseMemory;
 use parking_lot::Mutex;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::threads;
@@ -26,6 +25,7 @@ pub use reply::Reply;
 pub use sections::{KvResponse, PLACEHOLDER, Section, Sections};
 use tonic::body::Body;
 use tonic::{Response, Status};
+pub use write::reserve_for_write;
 pub use writer::{Frames, MAX_STALL, Recipient, Writer, error_of};
 
 use crate::status;

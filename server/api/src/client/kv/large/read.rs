@@ -1,20 +1,23 @@
 //! Runs a read within the member's memory for responses.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use quorate_activity::Client;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{Error, PAGE_BYTES, ReadSize, Store, Streamed};
 use tonic::Status;
 
-use super::memory::Reservation;
 use super::{KvResponse, LARGE_BYTES, Reply};
 use crate::client::Member;
 use crate::client::kv::ranges;
+use crate::memory::Reservation;
 use crate::status;
 
 /// Matters if the values of a `RangeStream` grow from one chunk to the next.
 const MAX_CHUNK_BYTES: usize = 16 << 20;
+/// The size of a chunk if the pool is full.
+const MIN_CHUNK_BYTES: usize = 64 << 10;
 
 pub trait Read: Send + 'static {
     type Response: KvResponse;
@@ -45,11 +48,16 @@ impl Read for pb::RangeRequest {
     }
 }
 
-impl Read for pb::TxnRequest {
+impl Read for Arc<pb::TxnRequest> {
     type Response = pb::TxnResponse;
 
     fn size(&self, store: &Store) -> ReadSize {
-        ranges(self).map(|range| store.read_size(range)).sum()
+        let both_branches: ReadSize = ranges(self).map(|range| store.read_size(range)).sum();
+        if both_branches.buffered_bytes <= LARGE_BYTES || self.compare.is_empty() && self.failure.is_empty() {
+            both_branches
+        } else {
+            store.txn_size(self)
+        }
     }
 
     fn buffer(&self, store: &Store) -> Result<Self::Response, Error> {
@@ -65,7 +73,7 @@ impl Read for pb::TxnRequest {
 pub fn try_range(member: &Member, request: &pb::RangeRequest) -> Option<Reply<pb::RangeResponse>> {
     let mut reply = Reply::from(member.store().try_range(request)?);
     if reply.is_large() {
-        reply.reservation = Some(member.response_memory().try_reserve(with_json(reply.memory_bytes()))?);
+        reply.reservation = Some(member.memory().buffered.try_reserve(with_json(reply.memory_bytes()))?);
     }
     Some(reply)
 }
@@ -78,7 +86,7 @@ pub async fn read<R: Read>(
     mut request: R,
 ) -> Result<Reply<R::Response>, Status> {
     let limiter = if is_long { member.long_reads() } else { member.short_reads() };
-    let (store, memory) = (member.store().clone(), member.response_memory().clone());
+    let (store, memory) = (member.store().clone(), member.memory().buffered.clone());
     let buffered = limiter.run(move || {
         loop {
             let size = request.size(&store);
@@ -93,7 +101,7 @@ pub async fn read<R: Read>(
                 return ControlFlow::Break(message.map(|message| reserved((message, Vec::new()), reservation, size)));
             }
             // A client that reads several streams in turn would otherwise wait for itself.
-            if !request.shrink(size, LARGE_BYTES) {
+            if !request.shrink(size, MIN_CHUNK_BYTES) {
                 return ControlFlow::Continue((store, request, size));
             }
         }
@@ -101,7 +109,7 @@ pub async fn read<R: Read>(
     let reply = match buffered.await? {
         ControlFlow::Break(reply) => reply,
         ControlFlow::Continue((store, request, size)) => {
-            let reservation = member.response_memory().reserve(&client(), size.streamed_bytes + page_bytes(size)).await;
+            let reservation = member.memory().streamed.reserve(&client(), size.streamed_bytes + page_bytes(size)).await;
             member.streamed_reads().run(move || Ok(reserved(request.stream(&store)?, reservation, size))).await?
         }
     };
@@ -109,12 +117,12 @@ pub async fn read<R: Read>(
 }
 
 fn reserved<R: KvResponse>((message, stored): Streamed<R>, mut reservation: Reservation, size: ReadSize) -> Reply<R> {
-    let reply = Reply { message, stored, reservation: None };
+    let reply = Reply { message, stored, reservation: None, charge: None };
     reservation.resize(reply.memory_bytes() + page_bytes(size));
-    Reply { reservation: Some(reservation), ..reply }
+    reply.with_reservation(Some(reservation))
 }
 
-fn page_bytes(size: ReadSize) -> usize {
+pub(super) fn page_bytes(size: ReadSize) -> usize {
     with_json(size.pair_bytes.min(PAGE_BYTES + size.max_pair_bytes))
 }
 

@@ -1,31 +1,43 @@
 //! A KV response with the memory and the snapshot that it holds.
 
+use std::sync::Arc;
+
 use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb::{self as pb, response_op::Response as Op};
 use quorate_store::StoredPairs;
-use tonic::Status;
+use tonic::{Response, Status};
 
-use super::memory::Reservation;
 use super::sections::{Pairs, Sections};
 use super::{KvResponse, LARGE_BYTES, MANY_PAIRS};
 use crate::client::kv::read_limiter::ReadLimiter;
+use crate::memory::{Account, Charge, Reservation};
+
+/// Smaller responses never wait for their connection.
+const PACED_BYTES: usize = 8 << 10;
 
 pub struct Reply<R> {
     pub message: R,
     /// For each range of a streamed read, the pairs that `message` lacks.
     pub(super) stored: Vec<StoredPairs>,
     pub(super) reservation: Option<Reservation>,
+    /// For a response that is too small for a reservation.
+    pub(super) charge: Option<Arc<Charge>>,
 }
 
 impl<R> From<R> for Reply<R> {
     fn from(message: R) -> Self {
-        Self { message, stored: Vec::new(), reservation: None }
+        Self { message, stored: Vec::new(), reservation: None, charge: None }
     }
 }
 
 impl<R> Reply<R> {
     pub fn map<T>(self, convert: impl FnOnce(R) -> T) -> Reply<T> {
-        Reply { message: convert(self.message), stored: self.stored, reservation: self.reservation }
+        Reply {
+            message: convert(self.message),
+            stored: self.stored,
+            reservation: self.reservation,
+            charge: self.charge,
+        }
     }
 
     pub fn stored_counts(&self) -> impl Iterator<Item = usize> {
@@ -41,6 +53,34 @@ impl<R: KvResponse> Reply<R> {
     /// Returns false if tonic may encode `message` as it is.
     pub fn is_large(&self) -> bool {
         !self.stored.is_empty() || self.message.pairs() > MANY_PAIRS || self.message.pair_bytes() > LARGE_BYTES
+    }
+
+    pub fn with_reservation(self, reservation: Option<Reservation>) -> Self {
+        Self { reservation, ..self }
+    }
+
+    /// Charges a small response to its connection. If that has too many unsent ones, frees the response, waits, and
+    /// calls `read_again`.
+    pub async fn paced<F>(self, account: Option<&Arc<Account>>, read_again: impl FnOnce() -> F) -> Result<Self, Status>
+    where
+        F: Future<Output = Result<Self, Status>>,
+    {
+        let bytes = if self.is_large() { 0 } else { self.message.pair_bytes() };
+        let Some(account) = account.filter(|_| bytes >= PACED_BYTES) else { return Ok(self) };
+        if let Some(charge) = account.try_charge_response(bytes) {
+            return Ok(Self { charge: Some(charge.into()), ..self });
+        }
+        drop(self);
+        let charge = Box::pin(account.charge_response(bytes)).await?;
+        Ok(Self { charge: Some(charge.into()), ..Box::pin(read_again()).await? })
+    }
+
+    pub fn into_small_response(self) -> Response<R> {
+        let mut response = Response::new(self.message);
+        if let Some(charge) = self.charge {
+            response.extensions_mut().insert(charge);
+        }
+        response
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

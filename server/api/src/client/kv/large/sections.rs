@@ -15,8 +15,8 @@ use quorate_store::{StoredPairs, page_len};
 use tonic::Status;
 
 use super::MANY_PAIRS;
-use super::memory::Reservation;
 use crate::client::kv::read_limiter::ReadLimiter;
+use crate::memory::Reservation;
 use crate::status;
 
 /// The pair with the key `?`. It marks the place of each list of pairs, unless the list is empty.

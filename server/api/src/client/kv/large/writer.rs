@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 use std::mem;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,9 +21,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use super::memory::{Reservation, ResponseMemory};
 use super::sections::{Pairs, Section, Sections};
 use crate::client::kv::read_limiter::ReadLimiter;
+use crate::memory::{Account, Charge, Memory, Part, Reservation};
 use crate::{coop, status};
 
 /// An ended response leaves up to three frames with its connection.
@@ -39,7 +39,8 @@ pub type Frames = BoxStream<'static, Result<Bytes, Status>>;
 /// The client of a large response, and what sending it needs.
 pub struct Recipient {
     pub client: Client,
-    pub memory: ResponseMemory,
+    pub memory: Arc<Memory>,
+    pub account: Option<Arc<Account>>,
     pub page_reads: ReadLimiter,
     pub _permit: Option<RangePermit>,
 }
@@ -48,6 +49,8 @@ pub struct Writer {
     recipient: Recipient,
     /// The memory of the current message.
     reservation: Option<Reservation>,
+    /// For a message without a reservation.
+    charge: Option<Charge>,
     frame: Vec<u8>,
     sender: mpsc::Sender<Bytes>,
 }
@@ -59,8 +62,9 @@ impl Recipient {
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let (sender, frames) = mpsc::channel(1);
-        let task =
-            tokio::spawn(write(Writer { recipient: self, reservation: None, frame: Vec::new(), sender }).boxed());
+        let task = tokio::spawn(
+            write(Writer { recipient: self, reservation: None, charge: None, frame: Vec::new(), sender }).boxed(),
+        );
         coop::with_yields(ReceiverStream::new(frames), FRAME_BYTES).map(Ok).chain(error_of(task)).boxed()
     }
 }
@@ -75,13 +79,15 @@ pub fn error_of<T>(task: JoinHandle<Result<(), Status>>) -> impl Stream<Item = R
 impl Writer {
     /// Begins a message, and holds its memory until [`Self::finish`].
     pub fn begin(&mut self, message: Sections) -> VecDeque<Section> {
+        let account = self.recipient.account.as_ref().filter(|_| message.reservation.is_none());
+        self.charge = account.map(|account| account.charge(Part::Responses, message.bytes()));
         self.reservation = message.reservation;
         message.list
     }
 
     pub async fn finish(&mut self) -> Result<(), Status> {
         self.flush().await?;
-        self.reservation = None;
+        (self.reservation, self.charge) = (None, None);
         Ok(())
     }
 
@@ -112,7 +118,7 @@ impl Writer {
                 return Ok(());
             }
             let is_awaited = self.reservation.as_ref().is_some_and(Reservation::is_awaited);
-            if (is_awaited && memory.usage().waiting_reads > 0) || started.elapsed() >= MAX_STALL {
+            if (is_awaited && memory.streamed.usage().waiting > 0) || started.elapsed() >= MAX_STALL {
                 break;
             }
         }
@@ -128,8 +134,8 @@ impl Writer {
 #[cfg(test)]
 impl Recipient {
     pub fn for_test() -> Self {
-        let memory = ResponseMemory::new(100);
-        Self { client: Client::default(), memory, page_reads: ReadLimiter::long(), _permit: None }
+        let memory = Memory::new(crate::memory::Budget { bytes: 800, limit_bytes: 800 });
+        Self { client: Client::default(), memory, account: None, page_reads: ReadLimiter::long(), _permit: None }
     }
 }
 
@@ -140,10 +146,10 @@ mod tests {
     use super::*;
 
     /// Starts a response of ten frames that holds its client's whole share.
-    async fn start() -> (ResponseMemory, Frames) {
+    async fn start() -> (Arc<Memory>, Frames) {
         let recipient = Recipient::for_test();
         let memory = recipient.memory.clone();
-        let reservation = memory.reserve(&Client::default(), 100).await;
+        let reservation = memory.streamed.reserve(&Client::default(), 100).await;
         let frames = recipient.send(async move |mut writer| {
             writer.reservation = Some(reservation);
             writer.write(&vec![0; 10 * FRAME_BYTES]).await?;
@@ -155,7 +161,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_response_makes_room_for_waiting_read() {
         let ((memory, frames), started) = (start().await, Instant::now());
-        memory.reserve(&Client::default(), 1).await;
+        memory.streamed.reserve(&Client::default(), 1).await;
         assert_eq!(started.elapsed().as_secs(), CONTENDED_STALL.as_secs());
         assert_eq!(frames.try_collect::<Vec<_>>().await.unwrap_err().code(), tonic::Code::Unavailable);
     }
@@ -168,6 +174,6 @@ mod tests {
             frames.next().await.unwrap().unwrap();
         }
         tokio::time::sleep(MAX_STALL + CONTENDED_STALL).await;
-        assert_eq!((memory.usage().streamed_bytes, memory.usage().stalled_responses), (0, 1));
+        assert_eq!(memory.streamed.usage().reserved_bytes, 0);
     }
 }

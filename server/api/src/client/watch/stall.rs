@@ -1,0 +1,102 @@
+//! Ends a watch stream whose client doesn't read, while other streams wait for memory. The client can resume.
+//!
+//! This needs a task, because a connection doesn't poll the body of a stalled stream.
+
+use std::pin::Pin;
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::Frame;
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use quorate_telemetry::throttle::Throttle;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::memory::Memory;
+use crate::status;
+
+const MAX_STALL: Duration = Duration::from_secs(10);
+
+static WARNINGS: LazyLock<Throttle> = LazyLock::new(Throttle::default);
+
+struct Shared {
+    body: Body,
+    polls: u64,
+    /// Whether the connection has taken a frame, and hasn't asked for the next.
+    is_sending: bool,
+}
+
+struct Monitored {
+    shared: Arc<Mutex<Shared>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+pub fn end_if_unread(body: Body, stalls: watch::Receiver<()>, memory: Arc<Memory>) -> Body {
+    let shared = Arc::new(Mutex::new(Shared { body, polls: 0, is_sending: false }));
+    let _task = AbortOnDropHandle::new(tokio::spawn(monitor(shared.clone(), stalls, memory)));
+    Body::new(Monitored { shared, _task })
+}
+
+async fn monitor(shared: Arc<Mutex<Shared>>, mut stalls: watch::Receiver<()>, memory: Arc<Memory>) {
+    while stalls.changed().await.is_ok() {
+        let polls = shared.lock().polls;
+        tokio::time::sleep(MAX_STALL).await;
+        let mut shared = shared.lock();
+        if shared.is_sending && shared.polls == polls {
+            let mut trailers = HeaderMap::new();
+            let trailers = status::stalled_client().add_header(&mut trailers).map(|()| trailers);
+            shared.body = Body::new(Body::empty().with_trailers(std::future::ready(Some(trailers))));
+            memory.count_stall();
+            if WARNINGS.allows() {
+                tracing::warn!("ending a watch stream, because its client has stopped reading");
+            }
+            return;
+        }
+    }
+}
+
+impl http_body::Body for Monitored {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let mut shared = self.shared.lock();
+        let frame = Pin::new(&mut shared.body).poll_frame(cx);
+        (shared.polls, shared.is_sending) = (shared.polls + 1, frame.is_ready());
+        frame
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, StreamExt, stream};
+    use http_body_util::StreamBody;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_unread_stream_ends_when_queue_stalls() {
+        let stalls = watch::Sender::new(());
+        let [mut idle, mut unread, mut slow] = [0, 9, 9].map(|frames| {
+            let frames = stream::iter(0..frames).map(|_| Ok::<_, Status>(Frame::data(Bytes::new())));
+            let body = Body::new(StreamBody::new(frames.chain(stream::pending())));
+            let mut body = end_if_unread(body, stalls.subscribe(), Arc::default());
+            body.frame().now_or_never();
+            body
+        });
+        tokio::time::sleep(9 * MAX_STALL).await;
+        stalls.send_replace(());
+        for _ in 0..5 {
+            tokio::time::sleep(MAX_STALL / 2).await;
+            assert!(slow.frame().await.unwrap().unwrap().is_data());
+        }
+        assert!(idle.frame().now_or_never().is_none());
+        assert_eq!(unread.frame().await.unwrap().unwrap().into_trailers().unwrap()["grpc-status"], "14");
+    }
+}

@@ -1,0 +1,185 @@
+//! Reads the body of a unary request only when there is memory for it. Flow control stops the client meanwhile.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http_body::{Body, Frame};
+use parking_lot::Mutex;
+use quorate_activity::Client;
+use tokio::time::{Instant, Sleep, sleep};
+use tonic::Status;
+use tower::BoxError;
+
+use super::{Account, Charge, Reservation};
+use crate::client::GRPC_HEADER_BYTES;
+use crate::status;
+
+/// Smaller requests never wait.
+const LARGE_BYTES: usize = 64 << 10;
+/// The decoded request and its proposal.
+const COPIES: usize = 2;
+/// How long a client may send nothing of a large request, while others wait for its memory.
+const MAX_STALL: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy)]
+pub enum Encoding {
+    Grpc,
+    /// Has the `Content-Length`.
+    Json(Option<usize>),
+}
+
+/// The memory of a request. Its handler holds it until the response, which is longer than the body lives.
+pub struct Admission<C> {
+    account: Arc<Account>,
+    encoding: Encoding,
+    max_bytes: usize,
+    /// Names the sender of a large request. Without it, the request doesn't use the pool.
+    client: Option<C>,
+    held: Mutex<(Option<Charge>, Option<Reservation>)>,
+}
+
+impl<C: Fn() -> Client + Send + Sync + 'static> Admission<C> {
+    /// Only KV requests use the pool, because a lock or a campaign could hold it for ever.
+    pub fn new(account: Arc<Account>, path: &str, encoding: Encoding, max_bytes: usize, client: C) -> Arc<Self> {
+        let client = path.starts_with("/etcdserverpb.KV/").then_some(client);
+        Arc::new(Self { account, encoding, max_bytes, client, held: Mutex::default() })
+    }
+
+    /// Estimates a request's size from its newest `data`, which ends at `received_bytes`.
+    fn expected_bytes(&self, data: &[u8], received_bytes: usize) -> usize {
+        let announced = match (self.encoding, data.first_chunk::<GRPC_HEADER_BYTES>()) {
+            (Encoding::Json(length), _) => length,
+            (Encoding::Grpc, Some([_, length @ ..])) if data.len() == received_bytes => {
+                Some(GRPC_HEADER_BYTES + u32::from_be_bytes(*length) as usize)
+            }
+            (Encoding::Grpc, _) => None,
+        };
+        announced.unwrap_or(if received_bytes <= LARGE_BYTES { received_bytes } else { usize::MAX })
+    }
+
+    /// Returns the wait of a large request.
+    fn admit(self: &Arc<Self>, bytes: usize) -> Result<Option<BoxFuture<'static, ()>>, Status> {
+        let (bytes, is_large) = (bytes.min(self.max_bytes), bytes > LARGE_BYTES);
+        let Some(client) = self.client.as_ref().filter(|_| is_large) else {
+            *self.held.lock() = (Some(self.account.charge_request(COPIES * bytes, is_large)?), None);
+            return Ok(None);
+        };
+        let received = self.account.charge_request(bytes.min(self.account.stream_window_bytes), true)?;
+        *self.held.lock() = (Some(received), None);
+        let (admission, client) = (self.clone(), client());
+        Ok(Some(Box::pin(async move {
+            let reservation = admission.account.memory.requests.reserve(&client, COPIES * bytes).await;
+            *admission.held.lock() = (None, Some(reservation));
+        })))
+    }
+}
+
+/// A request body. Its error is a [`Status`] if the request is refused.
+pub struct Gate<B, C> {
+    body: B,
+    admission: Option<Arc<Admission<C>>>,
+    received_bytes: usize,
+    admitted_bytes: usize,
+    /// Returns the frame that has begun the wait.
+    waiting: Option<BoxFuture<'static, Frame<Bytes>>>,
+    stall: Option<Pin<Box<Sleep>>>,
+}
+
+impl<B, C> Gate<B, C> {
+    pub fn new(body: B, admission: Option<Arc<Admission<C>>>) -> Self {
+        Self { body, admission, received_bytes: 0, admitted_bytes: 0, waiting: None, stall: None }
+    }
+
+    fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
+        let (Some(stall), Some(admission)) = (&mut self.stall, &self.admission) else { return Poll::Pending };
+        loop {
+            ready!(stall.poll_unpin(cx));
+            if admission.account.memory.requests.usage().waiting > 0 {
+                admission.account.memory.count_stall();
+                return Poll::Ready(status::stalled_request());
+            }
+            stall.as_mut().reset(Instant::now() + MAX_STALL / 10);
+        }
+    }
+}
+
+impl<B, C> Body for Gate<B, C>
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
+    C: Fn() -> Client + Send + Sync + 'static,
+{
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let gate = &mut *self;
+        if let Some(waiting) = &mut gate.waiting {
+            let frame = ready!(waiting.poll_unpin(cx));
+            (gate.waiting, gate.stall) = (None, Some(Box::pin(sleep(MAX_STALL))));
+            return Poll::Ready(Some(Ok(frame)));
+        }
+        let frame = match Pin::new(&mut gate.body).poll_frame(cx) {
+            Poll::Ready(Some(Ok(frame))) => frame,
+            Poll::Pending => return gate.poll_stall(cx).map(|status| Some(Err(status.into()))),
+            end => return end.map_err(Into::into),
+        };
+        if let Some(stall) = &mut gate.stall {
+            stall.as_mut().reset(Instant::now() + MAX_STALL);
+        } else if let (Some(admission), Some(data)) = (&gate.admission, frame.data_ref()) {
+            gate.received_bytes += data.len();
+            if gate.received_bytes > gate.admitted_bytes {
+                gate.admitted_bytes = admission.expected_bytes(data, gate.received_bytes);
+                if let Some(wait) = admission.admit(gate.admitted_bytes)? {
+                    gate.waiting = Some(wait.map(|()| frame).boxed());
+                    return self.poll_frame(cx);
+                }
+            }
+        }
+        Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.waiting.is_none() && self.body.is_end_stream()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt, stream};
+    use http_body_util::{BodyExt, StreamBody};
+
+    use super::*;
+    use crate::memory::account;
+
+    /// Returns a request that stalls after `data`.
+    fn request(account: &Arc<Account>, encoding: Encoding, data: &[u8]) -> impl Body<Error = BoxError> + Unpin + use<> {
+        let frames =
+            stream::iter([Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(data)))]).chain(stream::pending());
+        let admission = Admission::new(account.clone(), "/etcdserverpb.KV/Put", encoding, 2 << 20, Client::default);
+        Gate::new(StreamBody::new(frames), Some(admission))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_request_waits_until_stalled_one_fails() {
+        let [account] = account::for_test([1]);
+        for (encoding, data) in [
+            (Encoding::Grpc, &[0, 0, 32, 0, 0][..]),
+            (Encoding::Json(Some(2 << 20)), b"{"),
+            (Encoding::Json(None), &[b' '; LARGE_BYTES + 1]),
+        ] {
+            let [mut stalled, mut next] = [(); 2].map(|()| request(&account, encoding, data));
+            assert!(stalled.frame().now_or_never().is_some());
+            assert!(tokio::time::timeout(3 * MAX_STALL, stalled.frame()).await.is_err(), "nobody waits yet");
+            assert!(next.frame().now_or_never().is_none());
+            assert!(request(&account, Encoding::Grpc, &[0, 0, 0, 1, 0]).frame().now_or_never().is_some());
+            assert!(stalled.frame().await.unwrap().is_err());
+            drop(stalled);
+            assert!(next.frame().await.unwrap().is_ok());
+        }
+    }
+}
