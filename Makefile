@@ -36,8 +36,10 @@ test: override GROUPS := $(or $(GROUPS),in-process simulation-basic processes-ba
 test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
 # One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store,
-# soak, capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale and backup-marks.
+# soak, capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale, backup-marks and
+# memory-limit.
 BENCH ?= side-by-side
+POD_BENCHES = operator-% backup-% memory-limit
 
 .PHONY: build pgo images run demo test test-all verify advisories fix compatibility docs pictures cargo
 .PHONY: fuzz chaos simulate simulate-raft mutants release publish bench
@@ -135,6 +137,6 @@ bench: export QUORATE_BIN = $(CURDIR)/bin
 bench: pgo
 	@$(NEED) processes kubernetes
 	@$(XTASK) build etcdctl etcdutl quorate-backup quorate-operator kubectl-quorate
-	@$(XTASK) tools $(if $(filter operator-% backup-%,$(BENCH)),,etcd etcd-tools $(filter kubernetes,$(BENCH)))
-	@$(if $(filter operator-% backup-%,$(BENCH)),$(XTASK) images)
+	@$(XTASK) tools $(if $(filter $(POD_BENCHES),$(BENCH)),,etcd etcd-tools $(filter kubernetes,$(BENCH)))
+	@$(if $(filter $(POD_BENCHES),$(BENCH)),$(XTASK) images)
 	@cargo run --release --package quorate-bench -- $(BENCH) $(ARGS)

@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use etcd_client::TxnOp;
 use futures::{StreamExt, stream};
-use http_body_util::{BodyExt, StreamBody};
-use hyper::Request;
+use http_body_util::StreamBody;
 use hyper::body::{Bytes, Frame};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -23,6 +22,7 @@ use quorate_e2e::cluster::Cluster;
 
 use crate::driver::figures::compact;
 use crate::driver::fill::{fill, put_small};
+use crate::driver::raw::{self, field};
 use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
 
@@ -151,12 +151,6 @@ fn spawn_on_thread(work: impl Future<Output = Result<(), Error>> + Send + 'stati
     })
 }
 
-/// Encodes a length-delimited protobuf field. The value must have fewer than 128 bytes.
-fn field(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
-    let value = value.as_ref();
-    [&[number << 3 | 2, value.len() as u8], value].concat()
-}
-
 /// Sends a request and discards the response until it ends. A watch doesn't end by itself, so it is closed after
 /// `bytes` bytes.
 async fn read(endpoint: &str, background: Background, bytes: usize) -> Result<(), Error> {
@@ -172,32 +166,15 @@ async fn read(endpoint: &str, background: Background, bytes: usize) -> Result<()
     let is_json = background == Background::Json;
     let (path, kind, body) = if is_json {
         // The keys are `fill/` and `fill0` in base64.
-        ("v3/kv/range", "application/json", br#"{"key":"ZmlsbC8=","range_end":"ZmlsbDA="}"#.to_vec())
+        ("v3/kv/range", raw::JSON, br#"{"key":"ZmlsbC8=","range_end":"ZmlsbDA="}"#.to_vec())
     } else {
-        let framed = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
-        (path, "application/grpc", framed)
+        (path, raw::GRPC, raw::framed(&message))
     };
     let is_open = background == Background::Watch;
     // A watch ends when its stream of requests ends, so that stream stays open.
     let rest = if is_open { stream::pending().left_stream() } else { stream::empty().right_stream() };
     let body = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from(body)))]).chain(rest);
-    let request = Request::post(format!("http://{endpoint}/{path}"))
-        .header("content-type", kind)
-        .header("te", "trailers")
-        .body(StreamBody::new(body.boxed()))
-        .map_err(|error| Error::Unexpected { what: path.to_owned(), detail: error.to_string() })?;
+    let request = raw::post(endpoint, path, kind, StreamBody::new(body.boxed()))?;
     let client = legacy::Client::builder(TokioExecutor::new()).http2_only(!is_json).build::<_, _>(HttpConnector::new());
-    let broken = |error: &dyn std::error::Error| Error::Unexpected { what: path.to_owned(), detail: error.to_string() };
-    let mut response = client.request(request).await.map_err(|error| broken(&error))?.into_body();
-    let mut got = 0;
-    while let Some(frame) = response.frame().await {
-        got += frame.map_err(|error| broken(&error))?.data_ref().map_or(0, Bytes::len);
-        if is_open && got >= bytes {
-            return Ok(());
-        }
-    }
-    if got < bytes {
-        return Err(Error::Unexpected { what: path.to_owned(), detail: format!("{got} bytes") });
-    }
-    Ok(())
+    raw::discard(client.request(request), bytes, is_open).await
 }

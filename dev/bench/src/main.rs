@@ -16,6 +16,7 @@ mod large_responses;
 mod large_store;
 mod leases;
 mod low_rate;
+mod memory_limit;
 mod operator_marks;
 mod operator_scale;
 mod report;
@@ -68,6 +69,7 @@ enum Bench {
     LargeStore(large_store::Arguments),
     Leases(leases::Arguments),
     LowRate(low_rate::Arguments),
+    MemoryLimit(memory_limit::Arguments),
     OperatorMarks(operator_marks::Arguments),
     OperatorScale(operator_scale::Arguments),
     Restore(restore::Arguments),
@@ -113,6 +115,7 @@ impl Bench {
             | Self::LargeStore(_)
             | Self::Leases(_)
             | Self::LowRate(_)
+            | Self::MemoryLimit(_)
             | Self::Restore(_)
             | Self::RollingSwap(_)
             | Self::SideBySide(_)
@@ -158,6 +161,7 @@ impl Bench {
             Self::LargeStore(arguments) => large_store::measure(&arguments).await,
             Self::Leases(arguments) => leases::measure(&arguments).await,
             Self::LowRate(arguments) => low_rate::measure(&arguments).await,
+            Self::MemoryLimit(arguments) => memory_limit::measure(&arguments).await,
             Self::OperatorMarks(arguments) => operator_marks::measure(&arguments).await,
             Self::OperatorScale(arguments) => operator_scale::measure(&arguments).await,
             Self::Takeover(arguments) => takeover::measure(&arguments).await,

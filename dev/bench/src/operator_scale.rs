@@ -14,6 +14,7 @@ use quorate_e2e::kubernetes::OperatorEnv;
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
+use crate::driver::metrics::sum;
 use crate::report::publish::publish;
 
 const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/etcdclusters";
@@ -154,11 +155,6 @@ fn in_phase(list: &Value, phase: &str) -> usize {
 async fn calls(site: &OperatorEnv) -> Result<f64, Error> {
     let (_, text) = site.netns_runtime()?.run(health::get(METRICS, "/metrics")).await??;
     Ok(sum(text.lines().filter(|line| line.starts_with("quorate_operator_api_requests_total{"))))
-}
-
-/// Sums the values of Prometheus sample lines.
-fn sum<'a>(lines: impl Iterator<Item = &'a str>) -> f64 {
-    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
 /// Returns the number of write requests that the API server has received for the resource types that only the operator

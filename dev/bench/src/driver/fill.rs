@@ -8,7 +8,7 @@ use quorate_e2e::Error;
 use quorate_e2e::member::connect;
 use rand::Rng;
 
-const VALUE_BYTES: usize = 4 << 10;
+pub const VALUE_BYTES: usize = 4 << 10;
 /// Number of 4 KiB values per transaction.
 const VALUES_PER_TXN: usize = 32;
 /// Large values repeat after this many, which is beyond the window of LZ4 and zstd. Generating each would limit the rate.
