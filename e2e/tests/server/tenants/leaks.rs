@@ -18,14 +18,14 @@ use super::quotas::Etcdctl;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn start(members: usize) -> (Cluster, Etcdctl) {
+pub(super) async fn start(members: usize) -> (Cluster, Etcdctl) {
     let cluster = Cluster::builder(Flavour::Quorate, members).flag("--bcrypt-cost=4").start().await.unwrap();
     let root = add_users(&cluster).await;
     (cluster, root)
 }
 
 /// Adds the users `a` and `b`, who may use the key `k`. Returns root's etcdctl.
-async fn add_users(cluster: &Cluster) -> Etcdctl {
+pub(super) async fn add_users(cluster: &Cluster) -> Etcdctl {
     let ctl = Etcdctl::new(cluster, 0);
     ctl.ok("role add k").await;
     ctl.ok("role grant-permission k readwrite k").await;
@@ -37,12 +37,12 @@ async fn add_users(cluster: &Cluster) -> Etcdctl {
     ctl.user("root")
 }
 
-async fn log_in(cluster: &Cluster, at: usize, name: &str) -> Result<Client, etcd_client::Error> {
+pub(super) async fn log_in(cluster: &Cluster, at: usize, name: &str) -> Result<Client, etcd_client::Error> {
     Client::connect(&cluster.endpoints()[at..=at], Some(ConnectOptions::new().with_user(name, name))).await
 }
 
 /// The error is the cancel reason.
-async fn watch(client: &mut Client) -> Result<WatchStream, String> {
+pub(super) async fn watch(client: &mut Client) -> Result<WatchStream, String> {
     let mut stream = client.watch("k", None).await.unwrap();
     let response = stream.message().await.unwrap().unwrap();
     if response.canceled() { Err(response.cancel_reason().to_owned()) } else { Ok(stream) }

@@ -1,8 +1,9 @@
 //! Clusters that several clients share: who fills and loads them, and the limits that protect the others.
 
 mod audit;
+mod disconnect;
 mod du;
 mod leaks;
 mod limits;
-mod quotas;
+pub(crate) mod quotas;
 mod top;
