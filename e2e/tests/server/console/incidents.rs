@@ -6,6 +6,7 @@ use quorate_e2e::cluster::Cluster;
 
 use super::LONG_TTL_S;
 use super::session::{Session, read_until};
+use crate::tenants::quotas::Etcdctl;
 
 const END: &str = "</html>";
 const UNSUPPORTED: &str = "it is etcd, an older Quorate";
@@ -125,4 +126,18 @@ async fn restores_prefix(flavour: Flavour) {
 async fn console_restores_deleted_prefix_without_overwriting_newer_keys() {
     restores_prefix(Flavour::Quorate).await;
     restores_prefix(Flavour::Upstream).await;
+}
+
+#[tokio::test]
+async fn console_of_root_restores_keys_despite_full_quota() {
+    let (cluster, mut client, console) = start(Flavour::Quorate).await;
+    client.put("/a/k", "value", None).await.unwrap();
+    client.delete("/a/k", None).await.unwrap();
+    let ctl = Etcdctl::new(&cluster, 0);
+    ctl.ok("--user=root:hush quota set /a/ --max-history-bytes 1").await;
+    ctl.fails("--user=root:hush put /a/k value", "max-history-bytes").await;
+
+    let target = url(&console.shows("act?do=restore&prefix=/a/", END).await, "action", "Restore these keys");
+    read_until(&mut console.send("POST", &target, "text/html").await, "Restored 1 key").await;
+    assert_eq!(client.get("/a/k", None).await.unwrap().kvs()[0].value(), b"value");
 }

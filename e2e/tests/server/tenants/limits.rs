@@ -12,6 +12,8 @@ use quorate_proto::policy::policy_client::PolicyClient;
 use quorate_proto::policy::{self, UpdateRequest, UserLimit};
 use tonic::Code;
 
+use super::quotas::Etcdctl;
+
 /// Far more requests than a limit of one per second admits during a test.
 const FLOOD: usize = 200;
 
@@ -91,4 +93,16 @@ async fn expensive_range_counts_until_the_client_has_read_it() {
 
     while stalled.message().await.unwrap().is_some() {}
     noisy.get("key/", keys(0).map(|keys| keys.with_revision(before))).await.unwrap();
+}
+
+#[tokio::test]
+async fn policy_service_keeps_default_limit_when_removing_empty_user() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let ctl = Etcdctl::new(&cluster, 0);
+    ctl.ok("limit set --default --max-watchers 1").await;
+    let before = ctl.json("limit list").await;
+    let change = Some(Change::RemoveUserLimit(String::new()));
+    let mut policy = PolicyClient::connect(cluster.members()[0].client_url()).await.unwrap();
+    let result = policy.update(UpdateRequest { changes: vec![policy::Change { change }] }).await;
+    assert_eq!(ctl.json("limit list").await, before, "{result:?}");
 }

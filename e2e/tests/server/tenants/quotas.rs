@@ -8,6 +8,8 @@ use quorate_e2e::client::ctl::{Ctl, Output};
 use quorate_e2e::cluster::Cluster;
 use serde_json::{Value, json};
 
+use super::leaks;
+
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// Runs etcdctl against one member.
@@ -252,4 +254,23 @@ async fn previous_release_exits_with_data_intact_until_rules_are_deleted() {
     cluster.member(0).set_binary(&previous);
     cluster.launch_all().await.unwrap();
     assert_eq!(ctl.ok("get /a/ --prefix").await, "/a/1\nx\n");
+}
+
+/// Some restore tools would keep an owner and others drop it, so the restored members would count differently.
+#[tokio::test]
+async fn saved_snapshot_has_leases_without_their_owners() {
+    let (source, root) = leaks::start(1).await;
+    let snapshot = source.dir().join("snapshot.db");
+    root.ok("limit set a --max-leases 1").await;
+    let grant_last_lease = async |cluster: &Cluster| {
+        let tenant = Etcdctl::new(cluster, 0).user("a");
+        tenant.ok("lease grant 600").await;
+        tenant.fails("lease grant 600", "max-leases 1").await;
+    };
+    grant_last_lease(&source).await;
+    root.0.run(&["snapshot", "save", snapshot.to_str().unwrap()]).await.unwrap().success().unwrap();
+
+    let restored = restore(Flavour::Quorate, &snapshot).await;
+    assert_eq!(Etcdctl::new(&restored, 0).user("root").ok("lease list").await, root.ok("lease list").await);
+    grant_last_lease(&restored).await;
 }

@@ -4,6 +4,7 @@ pub(crate) mod downgrade;
 pub(crate) mod earlier;
 pub(crate) mod format;
 pub(crate) mod migration;
+mod mirror;
 mod mixed;
 pub(crate) mod takeover;
 mod upgrade;
