@@ -1,18 +1,25 @@
 //! The audit log and `etcdctl audit`.
 
 use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use etcd_client::{
     Client, Compare, CompareOp, GetOptions, LockOptions, MemberAddOptions, Permission, PutOptions, Txn, TxnOp,
+    WatchOptions,
 };
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
+use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
+
+use crate::proxy::grpc_proxy::open_watch;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Every value and password.
@@ -149,7 +156,7 @@ async fn audit_log_has_every_kind_of_request_but_no_values_or_passwords() {
         json!({"method": "Range", "subject": "revision:4 count_only"}),
         json!({"method": "Lock", "result": "PermissionDenied"}),
         json!({"method": "Observe", "result": "PermissionDenied"}),
-        json!({"subject": "set quota \"q\" max-keys:7"}),
+        json!({"method": "Update", "subject": "set quota \"q\" max-keys:7"}),
     ] {
         assert_has(&lines, fields);
     }
@@ -241,4 +248,99 @@ async fn unlock_and_lease_expiry_are_known_without_an_audit_log() {
         &[record],
         json!({"method": "LeaseExpiry", "lease": format!("{lease:016x}"), "deleted": 1, "revision": 5}),
     );
+}
+
+/// Returns a member in `refuse` mode that hasn't started, and the path of its audit log.
+fn prepare_refusing() -> (Cluster, PathBuf) {
+    let builder = Cluster::builder(Flavour::Quorate, 1).flag("--audit-log-on-failure=refuse");
+    let mut cluster = builder.flag("--bcrypt-cost=4").prepare().unwrap();
+    let path = cluster.dir().join("audit.log");
+    cluster.member(0).flag(format!("--audit-log-path={}", path.display()));
+    (cluster, path)
+}
+
+#[tokio::test]
+async fn refused_put_of_long_key_has_short_line() {
+    let (mut cluster, path) = prepare_refusing();
+    cluster.launch_all().await.unwrap();
+    etcdctl(cluster.member(0)).run(&["quota", "set", "q", "--max-keys=0"]).await.unwrap().success().unwrap();
+    let (mut client, key) = (cluster.client().await.unwrap(), vec![b'q'; 90_000]);
+    let put = json!({"key": BASE64_STANDARD.encode(&key)}).to_string();
+    client.put(key, "", None).await.unwrap_err();
+    enable_auth(&mut client).await;
+    let gateway = Gateway::new(&cluster.member(0).endpoint());
+    // The deadline may expire before the refusal. With this token it does, because the member waits for its index.
+    for deadline in ["1m", "10m", "200m"] {
+        let headers = [("grpc-timeout", deadline), ("authorization", "abcdefghijklmnop.999999")];
+        for headers in [&headers[..1], &headers[..]] {
+            assert_ne!(gateway.send_with_headers("POST", "/v3/kv/put", headers, put.clone()).await.unwrap().code, 200);
+        }
+    }
+    drop(client);
+    cluster.member(0).terminate().await.unwrap();
+
+    let text = fs::read_to_string(path).unwrap();
+    let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    for (line, record) in text.lines().zip(&lines) {
+        assert!(line.len() < 20_000, "{} has {} bytes", record["result"], line.len());
+    }
+    assert_has(&lines, json!({"method": "Put", "result": "ResourceExhausted"}));
+}
+
+#[tokio::test]
+async fn write_is_acknowledged_only_after_its_line_is_read_from_pipe() {
+    let (mut cluster, path) = prepare_refusing();
+    assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+    cluster.launch_all().await.unwrap();
+    // The usual client would time out before the member does.
+    let mut client = Client::connect([cluster.member(0).client_url()], None).await.unwrap();
+    let refusal = tokio::time::timeout(TIMEOUT, client.put("unread", "", None)).await.unwrap().unwrap_err();
+    assert!(refusal.to_string().contains("audit"), "{refusal}");
+
+    let mut cat = Command::new("cat");
+    cat.arg(path);
+    let mut collector = Process::start("collector", cat, &cluster.dir().join("collected")).unwrap();
+    let accepted = async || Ok(Check::from_result(client.put("k", "", None).await));
+    wait::until("the recovery", TIMEOUT, accepted).await.unwrap();
+    client.put("precious", "", None).await.unwrap();
+    cluster.kill_all().unwrap();
+    collector.wait_for_exit().await.unwrap();
+    assert!(collector.log().contains("precious"), "{}", collector.log());
+}
+
+#[tokio::test]
+async fn lock_fails_if_its_lease_expires_while_audit_log_fails() {
+    let (mut cluster, path) = prepare_refusing();
+    cluster.launch_all().await.unwrap();
+    let mut client = Client::connect([cluster.member(0).client_url()], None).await.unwrap();
+    let mut watch = open_watch(&mut client, "lock", Some(WatchOptions::new().with_prefix())).await;
+    // The lease must expire within the 5 s for which a request waits for its line.
+    let lease = client.lease_grant(2, None).await.unwrap().id();
+    let saved = cluster.dir().join("saved");
+    fs::rename(&path, &saved).unwrap();
+    std::os::unix::fs::symlink(cluster.dir(), &path).unwrap();
+
+    let repair = tokio::time::timeout(TIMEOUT, async {
+        // The lock's key is put, and then deleted.
+        let mut events = 0;
+        while events < 2 {
+            events += watch.message().await.unwrap().unwrap().events().len();
+        }
+        fs::rename(saved, path).unwrap();
+    });
+    let (locked, repaired) = tokio::join!(client.lock("lock", Some(LockOptions::new().with_lease(lease))), repair);
+    let error = locked.unwrap_err();
+    assert!(error.to_string().contains("mutex: session is expired"), "{error}");
+    repaired.unwrap();
+}
+
+#[tokio::test]
+async fn quota_set_and_limit_set_are_recorded_as_update() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let ctl = etcdctl(&cluster.members()[0]);
+    for line in [["quota", "set", "q", "--max-keys=1"], ["limit", "set", "a", "--max-leases=1"]] {
+        ctl.run(&line).await.unwrap().success().unwrap();
+    }
+    let records = search(&ctl, &["--kind=admin"]).await;
+    assert_eq!(records.iter().filter(|record| record["method"] == "Update").count(), 2, "{records:?}");
 }
