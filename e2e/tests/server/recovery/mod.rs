@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod corruption;
 pub(crate) mod data_loss;
+mod disk_bound;
 pub(crate) mod fatal_errors;
 pub(crate) mod full_disk;
 pub(crate) mod live_copy;
