@@ -182,7 +182,7 @@ fn collect(value: &Value, expressions: &mut Vec<String>) {
 fn metric_names(expression: &str) -> impl Iterator<Item = String> {
     let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let metrics = words.filter(|word| {
-        ["etcd_", "grpc_server_", "process_", "quorate_response_"].iter().any(|start| word.starts_with(start))
+        ["etcd_", "grpc_server_", "process_", "quorate_memory_used"].iter().any(|start| word.starts_with(start))
     });
     metrics.map(str::to_owned)
 }

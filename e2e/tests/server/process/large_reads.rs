@@ -1,8 +1,6 @@
 //! Large responses stay within the memory budget, however many clients read them.
 
-use std::time::Duration;
-
-use etcd_client::{CompactionOptions, DeleteOptions, PutOptions, Txn, TxnOp};
+use etcd_client::{CompactionOptions, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp};
 use futures::future::join_all;
 use futures::{SinkExt, StreamExt};
 use quorate_e2e::binaries::Flavour;
@@ -10,7 +8,6 @@ use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
 use quorate_e2e::resource_usage::ResourceUsage;
-use quorate_e2e::wait::{self, Check};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
@@ -20,11 +17,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Channel;
 
-const BUDGET_BYTES: u64 = 96 << 20;
+use super::memory_budget::{BUDGET_BYTES, wait_for_metric};
+
 const KEYS: usize = 2000;
 const VALUE_BYTES: usize = 10_000;
 const ALL_AS_JSON: &str = r#"{"key":"aw==","range_end":"bA=="}"#;
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Half of the keys have a lease, and their order differs from that of their revisions.
 async fn start() -> Cluster {
@@ -48,20 +45,21 @@ async fn connect(member: &Member) -> KvClient<Channel> {
     KvClient::connect(member.client_url()).await.unwrap().max_decoding_message_size(usize::MAX)
 }
 
-/// Requests all keys. The response has no chunked encoding.
-async fn request_json(member: &Member) -> TcpStream {
+/// The response has no chunked encoding.
+async fn post(member: &Member, method: &str, headers: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(member.endpoint()).await.unwrap();
-    let request = format!("POST /v3/kv/range HTTP/1.0\r\nContent-Length: {}\r\n\r\n{ALL_AS_JSON}", ALL_AS_JSON.len());
+    let request = format!("POST /v3/kv/{method} HTTP/1.0\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).await.unwrap();
     stream
 }
 
-async fn wait_for_metric(member: &Member, line: &str) {
-    let has_line = async || {
-        let (_, metrics) = member.get("/metrics").await?;
-        Ok(Check::from_result(metrics.lines().any(|found| found == line).then_some(()).ok_or("missing")))
-    };
-    wait::slowly_until(line, TIMEOUT, has_line).await.unwrap();
+async fn request_json(member: &Member) -> TcpStream {
+    post(member, "range", "", ALL_AS_JSON).await
+}
+
+async fn assert_has_all_values(mut response: TcpStream) {
+    let bytes = tokio::io::copy(&mut response, &mut tokio::io::sink()).await.unwrap();
+    assert!(bytes as usize > KEYS * VALUE_BYTES * 4 / 3, "{bytes}");
 }
 
 #[tokio::test]
@@ -98,11 +96,9 @@ async fn concurrent_lists_complete_within_budget() {
             assert!(pair.key == format!("k{at:04}") && pair.value[..] == [at as u8; VALUE_BYTES], "{at}");
         }
     };
-    join_all((0..30).map(|at| list(["Range", "Txn"][at % 2]))).await;
+    join_all((0..30).map(|at| list(["Range", "Txn", "RangeStream"][at % 3]))).await;
     let growth = ResourceUsage::from_pid(pid).unwrap().peak_rss_bytes - before;
-    assert!(growth < BUDGET_BYTES / 2, "{} MiB", growth >> 20);
-    // These exhaust the first pool, so their chunks shrink. Their memory exceeds that bound: see the known issues.
-    join_all((0..10).map(|_| list("RangeStream"))).await;
+    assert!(growth < BUDGET_BYTES * 2 / 3, "{} MiB", growth >> 20);
 }
 
 #[tokio::test]
@@ -132,13 +128,54 @@ async fn stalled_lists_delay_no_page_and_hold_nothing_after_disconnect() {
     let cluster = start().await;
     let member = &cluster.members()[0];
     let stalled = join_all((0..50).map(|_| request_json(member))).await;
-    wait_for_metric(member, "quorate_response_streamed_total 50").await;
+    wait_for_metric(member, "quorate_memory_streamed_reads_total", |reads| reads == 50).await;
+    wait_for_metric(member, r#"quorate_memory_waiting_by_client{client="127.0.0.1"}"#, |reads| reads > 0).await;
+    let untaken = Txn::new().or_else([TxnOp::get("k", Some(GetOptions::new().with_prefix()))]);
+    cluster.client().await.unwrap().txn(untaken).await.unwrap();
     let page = connect(member).await.range(RangeRequest { limit: 200, ..all() }).await.unwrap();
     assert_eq!(page.into_inner().kvs.len(), 200);
 
     drop(stalled);
-    for metric in ["streamed_total 50", "waiting_reads 0", "streamed_bytes 0", "buffered_bytes 0"] {
-        wait_for_metric(member, &format!("quorate_response_{metric}")).await;
+    wait_for_metric(member, "quorate_memory_streamed_reads_total", |reads| reads == 50).await;
+    for part in ["streamed_responses", "buffered_responses", "responses"] {
+        wait_for_metric(member, &format!("quorate_memory_used_bytes{{part=\"{part}\"}}"), |bytes| bytes == 0).await;
     }
-    wait_for_metric(member, "etcd_mvcc_db_open_read_transactions 0").await;
+    wait_for_metric(member, "etcd_mvcc_db_open_read_transactions", |open| open == 0).await;
+}
+
+#[tokio::test]
+async fn unread_responses_of_nested_transactions_take_turns() {
+    let cluster = start().await;
+    let member = &cluster.members()[0];
+    let nested = format!(r#"{{"success":[{{"request_txn":{{"success":[{{"request_range":{ALL_AS_JSON}}}]}}}}]}}"#);
+    let unread = join_all((0..5).map(|_| post(member, "txn", "", &nested))).await;
+    wait_for_metric(member, r#"quorate_memory_waiting{part="streamed_responses"}"#, |waiting| waiting == 4).await;
+    join_all(unread.into_iter().map(assert_has_all_values)).await;
+}
+
+#[tokio::test]
+async fn queued_list_survives_unrelated_change_of_roles() {
+    let cluster = start().await;
+    let (member, mut client) = (&cluster.members()[0], cluster.client().await.unwrap());
+    client.user_add("root", "p", None).await.unwrap();
+    client.user_grant_role("root", "root").await.unwrap();
+    client.auth_enable().await.unwrap();
+    let login = Gateway::new(&member.endpoint())
+        .send("POST", "/v3/auth/authenticate", r#"{"name":"root","password":"p"}"#.into())
+        .await
+        .unwrap();
+    let header = format!(
+        "Authorization: {}\r\n",
+        serde_json::from_str::<Value>(&login.body).unwrap()["token"].as_str().unwrap()
+    );
+    let lists = join_all((0..14).map(|_| post(member, "range", &header, ALL_AS_JSON))).await;
+    wait_for_metric(member, r#"quorate_memory_waiting_by_client{client="root"}"#, |waiting| waiting > 0).await;
+    let options = member.connect_options().with_user("root", "p");
+    etcd_client::Client::connect([member.endpoint()], Some(options))
+        .await
+        .unwrap()
+        .role_add("unrelated")
+        .await
+        .unwrap();
+    join_all(lists.into_iter().map(assert_has_all_values)).await;
 }

@@ -3,6 +3,7 @@
 pub(crate) mod apply_memory;
 pub(crate) mod debugging;
 mod large_reads;
+mod many_requests;
 pub(crate) mod memory;
 mod memory_budget;
 mod runtime_io;

@@ -181,4 +181,14 @@ mod tests {
         drop(running);
         assert!(!path.exists());
     }
+
+    #[tokio::test]
+    async fn limited_socket_takes_little_that_its_client_does_not_read() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = Incoming::Tcp(listener.accept().await.unwrap().0);
+        accepted.limit_unsent_data();
+        let written = tokio::io::AsyncWriteExt::write(&mut accepted.boxed(), &vec![0; 8 << 20]).await.unwrap();
+        assert!(written < 1 << 20, "{written}");
+    }
 }

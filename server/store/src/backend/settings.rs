@@ -105,3 +105,27 @@ pub(super) fn write_buffer_bytes(family: Family, options: &Options) -> usize {
         _ => SMALL_WRITE_BUFFER_BYTES.min(options.write_buffer_bytes),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::{Backend, Batch, RocksBackend, View};
+    use crate::kv::revision::Revision;
+    use crate::kv::row::RowKey;
+
+    #[test]
+    fn cache_drops_blocks_of_deleted_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let backend = RocksBackend::open(dir.path(), &Options::default()).unwrap();
+        let keys: Vec<_> = (1..1000).map(|main| RowKey::put(Revision::new(main, 0))).collect();
+        let rows = keys.iter().map(|key| (*key, vec![1; 4096].into())).collect();
+        backend.write(Batch { rows, ..Batch::default() }).unwrap();
+        backend.flush().unwrap();
+        backend.rows(&keys).unwrap();
+        assert!(backend.cached_bytes() > 3 << 20);
+        backend.write(Batch { removed: keys, ..Batch::default() }).unwrap();
+        backend.flush().unwrap();
+        backend.compact().unwrap();
+        assert!(backend.cached_bytes() < 1 << 20);
+    }
+}

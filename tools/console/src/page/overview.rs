@@ -6,6 +6,7 @@ use quorate_proto::etcdserverpb::AlarmType;
 
 use super::chart::{Chart, Series, colour, format_compact};
 use super::components::{button, command, meter};
+use super::insight::memory::memory;
 use super::problems::{Problem, is_outage, problems, quota_bytes};
 use super::takeover::takeover;
 use crate::html::{Html, html};
@@ -22,13 +23,14 @@ pub(crate) fn overview(state: &ClusterState, may_manage: bool) -> Html {
     let id = format!("{:x}", state.cluster_id);
     let id = (state.cluster_id != 0).then(|| html!("<p class=\"muted\">Cluster ID <code>{}</code></p>", id));
     html!(
-        "<div class=\"head\"><h1>Overview</h1>{}</div>{}{}{}{}{}{}{}",
+        "<div class=\"head\"><h1>Overview</h1>{}</div>{}{}{}{}{}{}{}{}",
         id,
         tiles(state, &problems, may_manage),
         problems.iter().map(|problem| problem_note(problem, may_manage)).collect::<Html>(),
         state.takeover.as_ref().map(takeover),
         members(state, may_manage),
         charts(state),
+        memory(state),
         without_metrics(state),
         leaders(state),
     )

@@ -284,7 +284,7 @@ impl Poller {
             };
             let reason = listed.client_ur_ls.iter().find_map(error_at);
             let reason = reason.unwrap_or_else(|| ProbeError::Unreachable("it has no client URL".to_owned()));
-            let (metrics, fsync_ms) = self.metrics.get(&listed.id).copied().unwrap_or_default();
+            let (metrics, fsync_ms) = self.metrics.get(&listed.id).cloned().unwrap_or_default();
             let probe = results.responses.remove(&listed.id).unwrap_or(Err(reason));
             let probe =
                 probe.map(|(address, status, latency_ms)| Probe { address, status, latency_ms, metrics, fsync_ms });

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 mod filter;
 pub(crate) mod load;
+pub(super) mod memory;
 pub(crate) mod usage;
 
 pub(crate) use filter::Filter;

@@ -1,0 +1,98 @@
+//! A member with a small memory limit survives clients that send much at once, don't read, or leak streams.
+
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use http_body_util::{BodyExt, Full};
+use hyper::Request;
+use hyper::body::Bytes;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::gateway::Gateway;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::cgroup::Cgroup;
+use quorate_proto::etcdserverpb::PutRequest;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+
+use super::memory_budget::wait_for_metric;
+
+const LIMIT_BYTES: u64 = 128 << 20;
+
+async fn start() -> (Cgroup, Cluster) {
+    let cgroup = Cgroup::new().unwrap();
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+    cgroup.limit_memory(cluster.member(0), LIMIT_BYTES).unwrap();
+    cluster.launch_all().await.unwrap();
+    (cgroup, cluster)
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn large_puts_wait_and_small_put_on_their_connection_overtakes_them() {
+    let (_cgroup, cluster) = start().await;
+    let member = &cluster.members()[0];
+    let kv = KvClient::connect(member.client_url()).await.unwrap();
+    let put = async |bytes| {
+        kv.clone()
+            .put(PutRequest { key: "k".into(), value: vec![1; bytes].into(), ..Default::default() })
+            .await
+            .unwrap()
+            .into_inner()
+            .header
+            .unwrap()
+            .revision
+    };
+    let json = format!(r#"{{"key":"aw==","value":"{}"}}"#, "AAAA".repeat(200_000));
+    let json_put = async |_| {
+        let response = Gateway::new(&member.endpoint()).send("POST", "/v3/kv/put", json.clone().into()).await.unwrap();
+        assert!(response.body.contains("revision"), "{}", response.body);
+    };
+    let small = async {
+        wait_for_metric(member, r#"quorate_memory_waiting{part="large_requests"}"#, |waiting| waiting > 50).await;
+        put(1).await
+    };
+    let (large, _, small) =
+        tokio::join!(join_all((0..200).map(|_| put(1 << 20))), join_all((0..20).map(json_put)), small);
+    assert!(large.into_iter().any(|revision| revision > small));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn unread_small_responses_wait_for_their_client() {
+    let (_cgroup, cluster) = start().await;
+    let (member, mut other) = (&cluster.members()[0], cluster.client().await.unwrap());
+    other.put("k", vec![1; 200_000], None).await.unwrap();
+    let client =
+        Client::builder(TokioExecutor::new()).http2_only(true).http2_initial_stream_window_size(16 << 10).build_http();
+    let may_read = tokio::sync::watch::Sender::new(false);
+    let get = async |_| {
+        let request = Request::post(format!("{}/etcdserverpb.KV/Range", member.client_url()))
+            .header("content-type", "application/grpc");
+        let response =
+            client.request(request.body(Full::new(Bytes::from("\0\0\0\0\x03\n\x01k"))).unwrap()).await.unwrap();
+        may_read.subscribe().wait_for(|may_read| *may_read).await.unwrap();
+        assert_eq!(response.collect().await.unwrap().trailers().unwrap()["grpc-status"], "0");
+    };
+    let meanwhile = async {
+        wait_for_metric(member, "etcd_mvcc_range_total", |ranges| ranges >= 1000).await;
+        other.get("k", None).await.unwrap();
+        may_read.send_replace(true);
+    };
+    tokio::join!(join_all((0..1000).map(get)), meanwhile);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn client_that_leaks_streams_loses_its_connection() {
+    let (_cgroup, cluster) = start().await;
+    let (leaking, mut other) = (cluster.client().await.unwrap(), cluster.client().await.unwrap());
+    let mut events = other.watch("k", None).await.unwrap();
+    events.message().await.unwrap();
+    let opened =
+        stream::iter(0..50_000).map(|_| async { leaking.clone().watch("idle", None).await }).buffer_unordered(100);
+    let leaked: Vec<_> = opened.take_while(|watch| std::future::ready(watch.is_ok())).collect().await;
+    assert!(leaked.len() > 2000, "{}", leaked.len());
+    wait_for_metric(&cluster.members()[0], "quorate_memory_closed_connections_total", |closed| closed > 0).await;
+    other.put("k", "v", None).await.unwrap();
+    assert_eq!(events.message().await.unwrap().unwrap().events().len(), 1);
+}
