@@ -74,7 +74,7 @@ async fn unread_small_responses_wait_for_their_client() {
         assert_eq!(response.collect().await.unwrap().trailers().unwrap()["grpc-status"], "0");
     };
     let meanwhile = async {
-        wait_for_metric(member, "etcd_mvcc_range_total", |ranges| ranges >= 1000).await;
+        wait_for_metric(member, r#"quorate_memory_used_bytes{part="requests"}"#, |bytes| bytes > 8_000_000).await;
         other.get("k", None).await.unwrap();
         may_read.send_replace(true);
     };

@@ -12,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use large::Reply;
 use opentelemetry::KeyValue;
 use quorate_machine::background;
@@ -65,7 +66,6 @@ impl Service {
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
         let response = self.reads.time_store_read(pin!(self.read(credentials, request))).await?;
-        let response = response.paced(credentials.remote.account.as_ref(), || self.read(credentials, request)).await?;
         self.member.confirm_or_authorize(permit, credentials, authorize).await?;
         Ok(response)
     }
@@ -82,8 +82,7 @@ impl Service {
         let authorize = |caller: &Caller, registry: &AuthStore| caller.check_txn(registry, &request, &mut |_| Ok(()));
         let permit = self.member.authorize(credentials, authorize).await?;
         let is_long = self.has_long_range(&request);
-        let read = || large::read(&self.member, || self.member.client(credentials), is_long, request.clone());
-        let response = Box::pin(read()).await?.paced(credentials.remote.account.as_ref(), read).await?;
+        let response = self.read_blocking(credentials, is_long, request.clone()).await?;
         self.member.confirm_or_authorize(permit, credentials, authorize).await?;
         Ok(response)
     }
@@ -100,13 +99,27 @@ impl Service {
         request: &pb::RangeRequest,
     ) -> Result<Reply<pb::RangeResponse>, Status> {
         if check::is_short(request)
-            && let Some(reply) = large::try_range(&self.member, request)
+            && let Some(reply) = large::try_range(&self.member, credentials.remote.account.as_ref(), request)
         {
             return Ok(reply);
         }
-        // Boxed, so that the future of a cached read stays small.
-        Box::pin(large::read(&self.member, || self.member.client(credentials), self.is_long(request), request.clone()))
-            .await
+        self.read_blocking(credentials, self.is_long(request), request.clone()).await
+    }
+
+    /// Boxed, so that the future of a cached read stays small.
+    fn read_blocking<'a, R: large::Read>(
+        &'a self,
+        credentials: &'a Credentials,
+        is_long: bool,
+        request: R,
+    ) -> BoxFuture<'a, Result<Reply<R::Response>, Status>> {
+        Box::pin(large::read(
+            &self.member,
+            credentials.remote.account.clone(),
+            || self.member.client(credentials),
+            is_long,
+            request,
+        ))
     }
 
     /// Returns true if the range may scan many keys.

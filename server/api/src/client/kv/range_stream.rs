@@ -82,7 +82,7 @@ impl Cursor {
         if request.count_only {
             request.limit = self.limit;
         }
-        large::read(&self.member, || self.client.clone(), true, Chunk(request)).await
+        large::read(&self.member, None, || self.client.clone(), true, Chunk(request)).await
     }
 
     async fn next(mut self) -> Result<(Reply<pb::RangeResponse>, Option<Self>), Status> {

@@ -1,6 +1,5 @@
 //! Runs a read within the member's memory for responses.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use quorate_activity::Client;
@@ -11,13 +10,15 @@ use tonic::Status;
 use super::{KvResponse, LARGE_BYTES, Reply};
 use crate::client::Member;
 use crate::client::kv::ranges;
-use crate::memory::Reservation;
+use crate::memory::{Account, Charge, Pool, Reservation};
 use crate::status;
 
 /// Matters if the values of a `RangeStream` grow from one chunk to the next.
 const MAX_CHUNK_BYTES: usize = 16 << 20;
 /// The size of a chunk if the pool is full.
 const MIN_CHUNK_BYTES: usize = 64 << 10;
+/// Smaller responses never wait for their connection.
+const CHARGED_BYTES: usize = 8 << 10;
 
 pub trait Read: Send + 'static {
     type Response: KvResponse;
@@ -70,10 +71,16 @@ impl Read for Arc<pb::TxnRequest> {
 }
 
 /// Reads a few cached keys on this thread.
-pub fn try_range(member: &Member, request: &pb::RangeRequest) -> Option<Reply<pb::RangeResponse>> {
+pub fn try_range(
+    member: &Member,
+    account: Option<&Arc<Account>>,
+    request: &pb::RangeRequest,
+) -> Option<Reply<pb::RangeResponse>> {
     let mut reply = Reply::from(member.store().try_range(request)?);
     if reply.is_large() {
         reply.reservation = Some(member.memory().buffered.try_reserve(with_json(reply.memory_bytes()))?);
+    } else if let (Some(account), bytes @ CHARGED_BYTES..) = (account, reply.message.pair_bytes()) {
+        reply.charge = Some(account.try_charge_response(bytes)?.into());
     }
     Some(reply)
 }
@@ -81,39 +88,73 @@ pub fn try_range(member: &Member, request: &pb::RangeRequest) -> Option<Reply<pb
 /// Reads on a blocking thread, so that it doesn't stall client and peer traffic.
 pub async fn read<R: Read>(
     member: &Member,
+    account: Option<Arc<Account>>,
     client: impl FnOnce() -> Client,
     is_long: bool,
     mut request: R,
 ) -> Result<Reply<R::Response>, Status> {
     let limiter = if is_long { member.long_reads() } else { member.short_reads() };
-    let (store, memory) = (member.store().clone(), member.memory().buffered.clone());
-    let buffered = limiter.run(move || {
-        loop {
-            let size = request.size(&store);
-            if size.buffered_bytes <= LARGE_BYTES {
-                return ControlFlow::Break(request.buffer(&store).map(Reply::from));
+    let mut charge = None;
+    let reply = loop {
+        let (store, pool, account) = (member.store().clone(), member.memory().buffered.clone(), account.clone());
+        match limiter.run(move || try_buffer(request, &store, &pool, account, charge)).await? {
+            Attempt::Done(reply) => break reply,
+            Attempt::NeedsCharge(unread, account, bytes) => {
+                (request, charge) = (unread, Some(account.charge_response(bytes).await?))
             }
-            if request.shrink(size, MAX_CHUNK_BYTES) {
-                continue;
+            Attempt::NeedsStream(request, size) => {
+                let reservation =
+                    member.memory().streamed.reserve(&client(), size.streamed_bytes + page_bytes(size)).await;
+                let store = member.store().clone();
+                break member
+                    .streamed_reads()
+                    .run(move || Ok(reserved(request.stream(&store)?, reservation, size)))
+                    .await?;
             }
-            if let Some(reservation) = memory.try_reserve(size.buffered_bytes + page_bytes(size)) {
-                let message = request.buffer(&store);
-                return ControlFlow::Break(message.map(|message| reserved((message, Vec::new()), reservation, size)));
-            }
-            // A client that reads several streams in turn would otherwise wait for itself.
-            if !request.shrink(size, MIN_CHUNK_BYTES) {
-                return ControlFlow::Continue((store, request, size));
-            }
-        }
-    });
-    let reply = match buffered.await? {
-        ControlFlow::Break(reply) => reply,
-        ControlFlow::Continue((store, request, size)) => {
-            let reservation = member.memory().streamed.reserve(&client(), size.streamed_bytes + page_bytes(size)).await;
-            member.streamed_reads().run(move || Ok(reserved(request.stream(&store)?, reservation, size))).await?
         }
     };
     reply.map_err(status::store)
+}
+
+enum Attempt<R: Read> {
+    Done(Result<Reply<R::Response>, Error>),
+    /// The connection has too many unsent responses for this many bytes.
+    NeedsCharge(R, Arc<Account>, usize),
+    NeedsStream(R, ReadSize),
+}
+
+fn try_buffer<R: Read>(
+    mut request: R,
+    store: &Store,
+    pool: &Pool,
+    account: Option<Arc<Account>>,
+    mut charge: Option<Charge>,
+) -> Attempt<R> {
+    let size = loop {
+        let size = request.size(store);
+        if size.buffered_bytes <= LARGE_BYTES {
+            break size;
+        }
+        if request.shrink(size, MAX_CHUNK_BYTES) {
+            continue;
+        }
+        if let Some(reservation) = pool.try_reserve(size.buffered_bytes + page_bytes(size)) {
+            return Attempt::Done(
+                request.buffer(store).map(|message| reserved((message, Vec::new()), reservation, size)),
+            );
+        }
+        // A client that reads several streams in turn would otherwise wait for itself.
+        if !request.shrink(size, MIN_CHUNK_BYTES) {
+            return Attempt::NeedsStream(request, size);
+        }
+    };
+    if let (Some(account), None, bytes @ CHARGED_BYTES..) = (account, &charge, size.pair_bytes) {
+        charge = account.try_charge_response(bytes);
+        if charge.is_none() {
+            return Attempt::NeedsCharge(request, account, bytes);
+        }
+    }
+    Attempt::Done(request.buffer(store).map(|message| Reply { charge: charge.map(Arc::new), ..message.into() }))
 }
 
 fn reserved<R: KvResponse>((message, stored): Streamed<R>, mut reservation: Reservation, size: ReadSize) -> Reply<R> {

@@ -10,10 +10,7 @@ use tonic::{Response, Status};
 use super::sections::{Pairs, Sections};
 use super::{KvResponse, LARGE_BYTES, MANY_PAIRS};
 use crate::client::kv::read_limiter::ReadLimiter;
-use crate::memory::{Account, Charge, Reservation};
-
-/// Smaller responses never wait for their connection.
-const PACED_BYTES: usize = 8 << 10;
+use crate::memory::{Charge, Reservation};
 
 pub struct Reply<R> {
     pub message: R,
@@ -52,27 +49,14 @@ impl<R> Reply<R> {
 impl<R: KvResponse> Reply<R> {
     /// Returns false if tonic may encode `message` as it is.
     pub fn is_large(&self) -> bool {
-        !self.stored.is_empty() || self.message.pairs() > MANY_PAIRS || self.message.pair_bytes() > LARGE_BYTES
+        self.reservation.is_some()
+            || !self.stored.is_empty()
+            || self.message.pairs() > MANY_PAIRS
+            || self.message.pair_bytes() > LARGE_BYTES
     }
 
     pub fn with_reservation(self, reservation: Option<Reservation>) -> Self {
         Self { reservation, ..self }
-    }
-
-    /// Charges a small response to its connection. If that has too many unsent ones, frees the response, waits, and
-    /// calls `read_again`.
-    pub async fn paced<F>(self, account: Option<&Arc<Account>>, read_again: impl FnOnce() -> F) -> Result<Self, Status>
-    where
-        F: Future<Output = Result<Self, Status>>,
-    {
-        let bytes = if self.is_large() { 0 } else { self.message.pair_bytes() };
-        let Some(account) = account.filter(|_| bytes >= PACED_BYTES) else { return Ok(self) };
-        if let Some(charge) = account.try_charge_response(bytes) {
-            return Ok(Self { charge: Some(charge.into()), ..self });
-        }
-        drop(self);
-        let charge = Box::pin(account.charge_response(bytes)).await?;
-        Ok(Self { charge: Some(charge.into()), ..Box::pin(read_again()).await? })
     }
 
     pub fn into_small_response(self) -> Response<R> {
