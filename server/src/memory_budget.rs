@@ -13,7 +13,7 @@ const MIN_BYTES: usize = 64 << 20;
 #[derive(Clone, Copy, PartialEq)]
 pub struct MemoryBudget {
     configured_bytes: usize,
-    /// Only this limit refuses requests. As in etcd, a member may exceed `GOMEMLIMIT`.
+    /// Only this limit refuses requests and cancels watchers. As in etcd, a member may exceed `GOMEMLIMIT`.
     limit_bytes: usize,
 }
 
@@ -24,7 +24,7 @@ impl MemoryBudget {
 
     /// Reads the limit again.
     pub fn current(self) -> Self {
-        Self { limit_bytes: memory_limit::bytes(), ..self }
+        Self { limit_bytes: memory_limit::try_bytes().unwrap_or(self.limit_bytes), ..self }
     }
 
     pub fn bytes(self) -> usize {
@@ -36,8 +36,6 @@ impl MemoryBudget {
             (store::Options::default(), store::watch::Options::for_memory_limit(self.limit_bytes));
         watch.ring_bytes = watch.ring_bytes.min(self.bytes() / 16);
         watch.watched_bytes = watch.watched_bytes.min(self.bytes() / 8);
-        watch.excess_bytes = watch.budget_bytes.saturating_sub(self.bytes() / 4);
-        watch.budget_bytes -= watch.excess_bytes;
         store::Options {
             cache_bytes: default.cache_bytes.min(self.bytes() / 8),
             write_buffer_bytes: default.write_buffer_bytes.min(self.bytes() / 32),

@@ -1,7 +1,7 @@
 //! The memory that this process may use.
 
-use std::fs;
 use std::path::Path;
+use std::{fs, io};
 
 use crate::memory;
 
@@ -20,6 +20,11 @@ pub fn bytes() -> usize {
     read(Path::new("/")).limit_bytes
 }
 
+/// Returns `None` if a file can't be read, for example without a free descriptor.
+pub fn try_bytes() -> Option<usize> {
+    try_read(Path::new("/")).map(|memory| memory.limit_bytes)
+}
+
 /// Returns whether `bytes` more fit. The page cache counts as free.
 pub fn is_free(bytes: usize) -> bool {
     let fits = || bytes <= read(Path::new("/")).free_bytes;
@@ -31,7 +36,19 @@ pub fn is_free(bytes: usize) -> bool {
 }
 
 fn read(root: &Path) -> Memory {
-    let text = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
+    parse(|path| fs::read_to_string(root.join(path)).unwrap_or_default())
+}
+
+fn try_read(root: &Path) -> Option<Memory> {
+    let mut has_failed = false;
+    let memory = parse(|path| {
+        let text = fs::read_to_string(root.join(path));
+        text.inspect_err(|error| has_failed |= error.kind() != io::ErrorKind::NotFound).unwrap_or_default()
+    });
+    (!has_failed).then_some(memory)
+}
+
+fn parse(mut text: impl FnMut(&Path) -> String) -> Memory {
     let meminfo = text("proc/meminfo".as_ref());
     let [total, available, swap] =
         ["MemTotal:", "MemAvailable:", "SwapFree:"].map(|name| field(&meminfo, name).map(|kib| kib << 10));
@@ -77,6 +94,14 @@ mod tests {
             fs::write(path, format!("{text}\n")).unwrap();
         }
         read(root.path())
+    }
+
+    #[test]
+    fn unreadable_file_differs_from_missing_one() {
+        let root = tempfile::tempdir().unwrap();
+        assert!(try_read(root.path()).is_some());
+        fs::create_dir_all(root.path().join("proc/self/cgroup")).unwrap();
+        assert_eq!(try_read(root.path()), None);
     }
 
     #[test]

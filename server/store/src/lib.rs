@@ -44,7 +44,7 @@ pub use integrity::checksums::Checksum;
 pub use integrity::corruption::CorruptionTracker;
 pub use integrity::scrub::Scrub;
 pub use kv::hash::HashKv;
-pub use kv::read::size::{ReadSize, returned_range};
+pub use kv::read::size::ReadSize;
 pub use kv::read::streamed::{MAX_MESSAGE_BYTES, PAGE_BYTES, StoredPairs, Streamed, page_len};
 pub use lease::{LeaseKeys, LeaseView};
 pub use memory::log_large_index;

@@ -1,5 +1,6 @@
 //! A member with a small memory limit survives clients that send much at once, don't read, or leak streams.
 
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, Full};
@@ -13,6 +14,8 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::cgroup::Cgroup;
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::memory_budget::wait_for_metric;
 
@@ -95,4 +98,48 @@ async fn client_that_leaks_streams_loses_its_connection() {
     wait_for_metric(&cluster.members()[0], "quorate_memory_closed_connections_total", |closed| closed > 0).await;
     other.put("k", "v", None).await.unwrap();
     assert_eq!(events.message().await.unwrap().unwrap().events().len(), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn conflicting_transactions_all_get_large_value() {
+    let (_cgroup, cluster) = start().await;
+    let client = cluster.client().await.unwrap();
+    for (count, bytes) in [(200, 1_000_000), (1000, 200_000)] {
+        client.clone().put("k", vec![1; bytes], Some(PutOptions::new().with_prev_key())).await.unwrap();
+        let txn = Txn::new()
+            .when([Compare::version("k", CompareOp::Equal, 0)])
+            .and_then([TxnOp::delete("k", None)])
+            .or_else([TxnOp::get("k", None)]);
+        join_all((0..count).map(async |_| assert!(!client.clone().txn(txn.clone()).await.unwrap().succeeded()))).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn bulk_load_that_fits_is_not_refused() {
+    let (_cgroup, cluster) = start().await;
+    let client = cluster.client().await.unwrap();
+    join_all((0..750).map(async |key: u32| client.clone().put(key.to_string(), vec![1; 30_000], None).await.unwrap()))
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn idle_http1_connections_keep_no_buffer_of_their_large_requests() {
+    let (_cgroup, cluster) = start().await;
+    let request = format!(
+        "POST /v3/maintenance/status HTTP/1.1\r\nHost: m\r\nContent-Length: 2000002\r\n\r\n{}{{}}",
+        " ".repeat(2_000_000)
+    );
+    let mut idle = Vec::new();
+    for _ in 0..200 {
+        let (mut connection, mut status) =
+            (TcpStream::connect(cluster.members()[0].endpoint()).await.unwrap(), [0; 12]);
+        connection.write_all(request.as_bytes()).await.unwrap();
+        connection.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+        idle.push(connection);
+    }
+    wait_for_metric(&cluster.members()[0], "quorate_memory_closed_connections_total", |closed| closed == 0).await;
 }

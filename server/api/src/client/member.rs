@@ -40,6 +40,7 @@ struct Inner {
     state_reads: ReadLimiter,
     streamed_reads: ReadLimiter,
     page_reads: ReadLimiter,
+    estimates: ReadLimiter,
     memory: Arc<Memory>,
     hook: Hook,
     policy_edits: Mutex<()>,
@@ -100,6 +101,7 @@ impl Member {
             state_reads,
             streamed_reads: ReadLimiter::streamed(),
             page_reads: ReadLimiter::streamed(),
+            estimates: ReadLimiter::state(),
             memory: Memory::new(limits.memory),
             hook,
             policy_edits: Mutex::default(),
@@ -151,6 +153,11 @@ impl Member {
 
     pub fn page_reads(&self) -> &ReadLimiter {
         &self.0.page_reads
+    }
+
+    /// For the size of a write's response. It must neither wait for the disk, nor delay lease renewals.
+    pub fn estimates(&self) -> &ReadLimiter {
+        &self.0.estimates
     }
 
     pub fn memory(&self) -> &Arc<Memory> {

@@ -11,6 +11,7 @@ pub(crate) mod drain;
 pub(crate) mod first_request;
 pub(crate) mod linger;
 pub(crate) mod san;
+mod short_reads;
 pub(crate) mod slot;
 pub(crate) mod socket;
 pub(crate) mod tls;
@@ -369,7 +370,10 @@ impl Server {
         let certificate = extensions.get::<tls::CommonName>().map(|name| name.0.clone());
         let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
         let (stream_window, connection_window) = match &account {
-            Some(account) => (account.stream_window_bytes as u32, account.connection_window_bytes as u32),
+            Some(account) => {
+                stream = Box::new(short_reads::ShortReads(stream));
+                (account.stream_window_bytes as u32, account.connection_window_bytes as u32)
+            }
             None => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
         };
         extensions.insert(Remote { address, certificate, connection: Some(connection), account });

@@ -24,7 +24,7 @@ pub struct Usage {
 struct State {
     size_bytes: usize,
     usage: Usage,
-    /// What counts of [`Usage::reserved_bytes`]. An oversized reservation counts as half of the pool.
+    /// What counts of [`Usage::reserved_bytes`]. An oversized reservation counts as a quarter of the pool.
     charged_bytes: usize,
     oversized_reservations: usize,
     /// Orders arrivals and grants.
@@ -65,7 +65,7 @@ struct Ticket {
     user: UserId,
     address: Option<SocketAddr>,
     arrival: u64,
-    /// Half of the pool at the arrival.
+    /// A quarter of the pool at the arrival.
     max_charge: usize,
 }
 
@@ -82,6 +82,10 @@ impl Pool {
         let mut state = self.0.lock();
         state.size_bytes = bytes;
         state.grant();
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.0.lock().size_bytes
     }
 
     pub fn usage(&self) -> Usage {
@@ -110,7 +114,8 @@ impl Pool {
         })
     }
 
-    /// Waits for the client's turn. Nobody is refused, but only one at a time may exceed half of the pool.
+    /// Waits for the client's turn. Nobody is refused. Oversized reservations, of over a quarter of the pool, run
+    /// together only within twice its size.
     pub async fn reserve(&self, client: &Client, bytes: usize) -> Reservation {
         let user = match client.name() {
             "" => UserId::Anonymous(client.address.map(|address| address.ip())),
@@ -134,7 +139,7 @@ impl State {
         grant: oneshot::Sender<()>,
     ) -> Ticket {
         self.clock += 1;
-        let (arrival, max_charge) = (self.clock, self.size_bytes / 2);
+        let (arrival, max_charge) = (self.clock, self.size_bytes / 4);
         self.usage.queued += 1;
         self.usage.waiting += 1;
         let connections =
@@ -158,7 +163,8 @@ impl State {
             user.connections.iter().filter_map(move |(address, connection)| {
                 let (arrival, Waiter { bytes, max_charge, .. }) = connection.waiting.first_key_value()?;
                 let order = (user.bytes + connection.bytes, user.since, connection.since);
-                (self.oversized_reservations == 0 || bytes <= max_charge).then_some((
+                let fits = bytes <= max_charge || self.usage.reserved_bytes + bytes <= 2 * self.size_bytes;
+                (fits || self.oversized_reservations == 0).then_some((
                     order,
                     *arrival,
                     id,
@@ -295,6 +301,14 @@ mod tests {
     }
 
     #[test]
+    fn slow_oversized_response_leaves_room_for_its_user_and_for_similar_one() {
+        let (memory, [one, other]) = (pool(100), [1, 2].map(|host| client(host, 0)));
+        let _slow = memory.reserve(&one, 70).now_or_never().unwrap();
+        assert!(memory.reserve(&one, 10).now_or_never().is_some());
+        assert!(memory.reserve(&other, 70).now_or_never().is_some());
+    }
+
+    #[test]
     fn resize_grants_and_keeps_counts() {
         let (memory, client) = (pool(100), client(1, 0));
         let first = memory.reserve(&client, 500).now_or_never().unwrap();
@@ -311,7 +325,7 @@ mod tests {
     #[test]
     fn read_that_is_cancelled_after_its_grant_frees_it() {
         let (memory, client) = (pool(100), client(1, 0));
-        let first = memory.reserve(&client, 100).now_or_never().unwrap();
+        let first = memory.reserve(&client, 500).now_or_never().unwrap();
         let mut second = memory.reserve(&client, 70).boxed();
         assert!((&mut second).now_or_never().is_none());
         drop(first);

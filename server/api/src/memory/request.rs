@@ -23,8 +23,11 @@ use crate::status;
 const LARGE_BYTES: usize = 64 << 10;
 /// The decoded request and its proposal.
 const COPIES: usize = 2;
-/// How long a client may send nothing of a large request, while others wait for its memory.
+/// While others wait for its memory, a large request must progress by this much in this time.
+const MIN_PROGRESS_BYTES: usize = 16 << 10;
 const MAX_STALL: Duration = Duration::from_secs(10);
+/// A request's wait counts as a stall, except for this. Otherwise the stalls of dead clients would add up.
+const MIN_STALL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
 pub enum Encoding {
@@ -66,14 +69,16 @@ impl<C: Fn() -> Client + Send + Sync + 'static> Admission<C> {
     fn admit(self: &Arc<Self>, bytes: usize) -> Result<Option<BoxFuture<'static, ()>>, Status> {
         let (bytes, is_large) = (bytes.min(self.max_bytes), bytes > LARGE_BYTES);
         let Some(client) = self.client.as_ref().filter(|_| is_large) else {
-            *self.held.lock() = (Some(self.account.charge_request(COPIES * bytes, is_large)?), None);
+            *self.held.lock() = (Some(self.account.charge_request(bytes, is_large)?), None);
             return Ok(None);
         };
         let received = self.account.charge_request(bytes.min(self.account.stream_window_bytes), true)?;
         *self.held.lock() = (Some(received), None);
         let (admission, client) = (self.clone(), client());
         Ok(Some(Box::pin(async move {
-            let reservation = admission.account.memory.requests.reserve(&client, COPIES * bytes).await;
+            let pool = &admission.account.memory.requests;
+            // One slow sender must not hold its user's whole share.
+            let reservation = pool.reserve(&client, (COPIES * bytes).min(pool.size_bytes() / 8)).await;
             *admission.held.lock() = (None, Some(reservation));
         })))
     }
@@ -85,25 +90,31 @@ pub struct Gate<B, C> {
     admission: Option<Arc<Admission<C>>>,
     received_bytes: usize,
     admitted_bytes: usize,
-    /// Returns the frame that has begun the wait.
-    waiting: Option<BoxFuture<'static, Frame<Bytes>>>,
+    /// Returns the frame that has begun the wait, and its arrival.
+    waiting: Option<BoxFuture<'static, (Frame<Bytes>, Instant)>>,
     stall: Option<Pin<Box<Sleep>>>,
+    /// The `received_bytes` at which the client last paused. Data that was buffered before its turn is no progress.
+    paused_at: Option<usize>,
 }
 
 impl<B, C> Gate<B, C> {
     pub fn new(body: B, admission: Option<Arc<Admission<C>>>) -> Self {
-        Self { body, admission, received_bytes: 0, admitted_bytes: 0, waiting: None, stall: None }
+        Self { body, admission, received_bytes: 0, admitted_bytes: 0, waiting: None, stall: None, paused_at: None }
     }
 
     fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         let (Some(stall), Some(admission)) = (&mut self.stall, &self.admission) else { return Poll::Pending };
+        if self.received_bytes >= *self.paused_at.get_or_insert(self.received_bytes) + MIN_PROGRESS_BYTES {
+            self.paused_at = Some(self.received_bytes);
+            stall.as_mut().reset(Instant::now() + MAX_STALL);
+        }
         loop {
             ready!(stall.poll_unpin(cx));
             if admission.account.memory.requests.usage().waiting > 0 {
                 admission.account.memory.count_stall();
                 return Poll::Ready(status::stalled_request());
             }
-            stall.as_mut().reset(Instant::now() + MAX_STALL / 10);
+            stall.as_mut().reset(Instant::now() + MIN_STALL);
         }
     }
 }
@@ -119,8 +130,9 @@ where
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let gate = &mut *self;
         if let Some(waiting) = &mut gate.waiting {
-            let frame = ready!(waiting.poll_unpin(cx));
-            (gate.waiting, gate.stall) = (None, Some(Box::pin(sleep(MAX_STALL))));
+            let (frame, arrival) = ready!(waiting.poll_unpin(cx));
+            let stall = sleep(MAX_STALL.saturating_sub(arrival.elapsed()).max(MIN_STALL));
+            (gate.waiting, gate.stall) = (None, Some(Box::pin(stall)));
             return Poll::Ready(Some(Ok(frame)));
         }
         let frame = match Pin::new(&mut gate.body).poll_frame(cx) {
@@ -128,14 +140,13 @@ where
             Poll::Pending => return gate.poll_stall(cx).map(|status| Some(Err(status.into()))),
             end => return end.map_err(Into::into),
         };
-        if let Some(stall) = &mut gate.stall {
-            stall.as_mut().reset(Instant::now() + MAX_STALL);
-        } else if let (Some(admission), Some(data)) = (&gate.admission, frame.data_ref()) {
+        if let (Some(admission), Some(data)) = (&gate.admission, frame.data_ref()) {
             gate.received_bytes += data.len();
-            if gate.received_bytes > gate.admitted_bytes {
+            if gate.received_bytes > gate.admitted_bytes && gate.stall.is_none() {
                 gate.admitted_bytes = admission.expected_bytes(data, gate.received_bytes);
                 if let Some(wait) = admission.admit(gate.admitted_bytes)? {
-                    gate.waiting = Some(wait.map(|()| frame).boxed());
+                    let arrival = Instant::now();
+                    gate.waiting = Some(wait.map(move |()| (frame, arrival)).boxed());
                     return self.poll_frame(cx);
                 }
             }
@@ -172,14 +183,19 @@ mod tests {
             (Encoding::Json(Some(2 << 20)), b"{"),
             (Encoding::Json(None), &[b' '; LARGE_BYTES + 1]),
         ] {
-            let [mut stalled, mut next] = [(); 2].map(|()| request(&account, encoding, data));
-            assert!(stalled.frame().now_or_never().is_some());
+            let mut admitted = [(); 3].map(|()| request(&account, encoding, data));
+            assert!(admitted.iter_mut().all(|request| request.frame().now_or_never().is_some()));
+            let [mut stalled, _second, _third] = admitted;
             assert!(tokio::time::timeout(3 * MAX_STALL, stalled.frame()).await.is_err(), "nobody waits yet");
-            assert!(next.frame().now_or_never().is_none());
+            let [mut next, mut last] = [(); 2].map(|()| request(&account, encoding, data));
+            assert!(
+                tokio::time::timeout(MAX_STALL, next.frame()).await.is_err() && last.frame().now_or_never().is_none()
+            );
             assert!(request(&account, Encoding::Grpc, &[0, 0, 0, 1, 0]).frame().now_or_never().is_some());
             assert!(stalled.frame().await.unwrap().is_err());
             drop(stalled);
             assert!(next.frame().await.unwrap().is_ok());
+            assert!(tokio::time::timeout(2 * MIN_STALL, next.frame()).await.unwrap().unwrap().is_err());
         }
     }
 }

@@ -143,7 +143,8 @@ impl Cursor {
         for id in self.dirty.drain(..) {
             self.watchers.entry(id).and_modify(|watcher| watcher.pending = Vec::new());
         }
-        self.reservation = Some(self.hub.budget().reserve(bytes).await.ok_or(Error::NoMemory)?);
+        let budget = self.hub.budget();
+        self.reservation = Some(budget.reserve(bytes.min(budget.total_bytes())).await.ok_or(Error::NoMemory)?);
         Ok(())
     }
 

@@ -45,10 +45,8 @@ pub struct Options {
     pub batch_bytes: usize,
     /// A revision that takes more memory on one stream is large: it needs a share of `budget_bytes`. Default 4 MiB.
     pub large_bytes: usize,
-    /// Memory for the responses with large revisions, on all streams.
+    /// Memory for the responses with large revisions, on all streams. A watcher that alone needs more is cancelled.
     pub budget_bytes: usize,
-    /// By how much one watcher at a time may exceed `budget_bytes`. If it needs more, it is cancelled. Default 0.
-    pub excess_bytes: usize,
     /// Memory for the watched events of a revision that is being applied. If they take more, watchers read them from
     /// history.
     pub watched_bytes: usize,
@@ -72,7 +70,6 @@ impl Options {
             batch_bytes: 64 << 10,
             large_bytes: 4 << 20,
             budget_bytes: limit_bytes / 4,
-            excess_bytes: 0,
             watched_bytes: limit_bytes / 8,
         }
     }
@@ -312,11 +309,6 @@ impl Hub {
 
     pub(super) fn max_watched_bytes(&self) -> usize {
         self.shared.resized.lock().watched_bytes
-    }
-
-    pub(super) fn max_response_bytes(&self) -> usize {
-        let options = self.shared.resized.lock();
-        options.budget_bytes + options.excess_bytes
     }
 
     pub(super) fn options(&self) -> &Options {

@@ -23,10 +23,10 @@ macro_rules! admit {
 
 /// Runs a unary RPC whose response may be large.
 macro_rules! unary {
-    ($hooked:ident.$method:ident($request:ident), $rpc:literal $(, $to_reply:expr)?) => {{
+    ($hooked:ident.$method:ident($request:ident), $rpc:literal) => {{
         admit!($hooked, $request, $rpc => call);
         call.may_be_slow = true;
-        let result = $hooked.service.$method(&call.credentials, $request).await$(.map($to_reply))?;
+        let result = $hooked.service.$method(&call.credentials, $request).await;
         call.observe_reply(&result);
         call.finish().await?;
         let reply = result?;
@@ -68,7 +68,7 @@ impl Kv for Hooked<kv::Service> {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        unary!(self.put(request), "Put", Reply::from)
+        unary!(self.put(request), "Put")
     }
 
     async fn delete_range(

@@ -203,15 +203,21 @@ impl Service {
         Ok(range_stream::start(self.member.clone(), self.member.client(credentials), permit, request))
     }
 
-    pub async fn put(&self, credentials: &Credentials, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
+    pub async fn put(
+        &self,
+        credentials: &Credentials,
+        request: pb::PutRequest,
+    ) -> Result<Reply<pb::PutResponse>, Status> {
         check::put(&request)?;
         let _span = traces::child_span("put", Vec::new);
         self.member.check_quota(quota::put(&request)).await?;
+        let returning = request.prev_kv.then(|| Op::RequestPut(request.clone()));
+        let reply = large::reserve_for_operation(&self.member, credentials, returning).await?;
         let request = Box::new(pb::InternalRaftRequest { put: Some(request), ..Default::default() });
         let response = self.member.propose(credentials, request).await?;
         let apply::Response::Put(mut response) = response else { return Err(status::wrong_response()) };
         self.member.fill_header(&mut response.header);
-        Ok(response)
+        Ok(reply.map(|()| response))
     }
 
     pub async fn delete_range(
@@ -221,14 +227,13 @@ impl Service {
     ) -> Result<Reply<pb::DeleteRangeResponse>, Status> {
         check::delete_range(&request)?;
         let _span = traces::child_span("delete_range", Vec::new);
-        let success = vec![pb::RequestOp { request: Some(Op::RequestDeleteRange(request.clone())) }];
-        let as_txn = pb::TxnRequest { success, ..Default::default() };
-        let reservation = large::reserve_for_write(&self.member, credentials, &as_txn).await?;
+        let returning = request.prev_kv.then(|| Op::RequestDeleteRange(request.clone()));
+        let reply = large::reserve_for_operation(&self.member, credentials, returning).await?;
         let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
         let response = self.member.propose(credentials, request).await?;
         let apply::Response::DeleteRange(mut response) = response else { return Err(status::wrong_response()) };
         self.member.fill_header(&mut response.header);
-        Ok(Reply::from(response).with_reservation(reservation))
+        Ok(reply.map(|()| response))
     }
 
     pub async fn txn(
@@ -245,11 +250,11 @@ impl Service {
             self.reads.timed(Operation::ReadonlyTxn, read, client, describe, read_timer::describe_txn_response).await?
         } else {
             self.member.check_quota(quota::txn(&request)).await?;
-            let reservation = large::reserve_for_write(&self.member, credentials, &request).await?;
+            let reply = large::reserve_for_write(&self.member, credentials, &request).await?;
             let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
             let response = self.member.propose(credentials, request).await?;
             let apply::Response::Txn(response) = response else { return Err(status::wrong_response()) };
-            Reply::from(response).with_reservation(reservation)
+            reply.map(|()| response)
         };
         self.member.fill_header(&mut response.message.header);
         Ok(response)

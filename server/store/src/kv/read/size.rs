@@ -7,10 +7,11 @@ use quorate_proto::served::etcdserverpb::{self as pb, range_request::SortTarget,
 use super::pinned::{self, KEYS_PER_LOCK};
 use super::selection::{SelectedVersion, Selection, Totals};
 use crate::Store;
-use crate::kv::{TxnPathIter, txn_path};
+use crate::kv::txn_path;
 
 /// Memory of a buffered pair besides its key and value: its other fields, its row key and its list entries.
 pub(crate) const PAIR_OVERHEAD_BYTES: usize = 128;
+const FEW_KEYS: usize = 64;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadSize {
@@ -41,32 +42,25 @@ impl Store {
         }
     }
 
-    /// Estimates the response to a transaction, with the branches that it would take now.
+    /// Like [`Store::read_size`], but only for a few current keys, and unless the store is locked.
+    pub fn try_read_size(&self, request: &pb::RangeRequest) -> Option<ReadSize> {
+        let mut selection = Selection::for_totals(request);
+        (request.revision <= 0 && selection.walk(&self.shared.try_read()?.index, None, FEW_KEYS))
+            .then(|| selection.size())
+    }
+
+    /// Estimates the ranges of the branch that a read-only transaction would take now.
     pub fn txn_size(&self, request: &pb::TxnRequest) -> ReadSize {
         // The transaction itself reports the error.
-        let path = pinned::read(&self.shared, |source| txn_path(source, request));
-        path.map(|path| self.branch_size(request, &mut path.iter())).unwrap_or_default()
-    }
-
-    fn branch_size(&self, request: &pb::TxnRequest, path: &mut TxnPathIter<'_>) -> ReadSize {
-        let operations = path.next_ops(request).1.iter().filter_map(|op| op.request.as_ref());
-        let size = |operation: &Op| match operation {
-            Op::RequestTxn(nested) => Some(self.branch_size(nested, path)),
-            _ => Some(self.read_size(&returned_range(operation)?)),
+        let Ok(path) = pinned::read(&self.shared, |source| txn_path(source, request)) else {
+            return ReadSize::default();
         };
-        operations.filter_map(size).sum()
+        let size = |op: &pb::RequestOp| match &op.request {
+            Some(Op::RequestRange(range)) => self.read_size(range),
+            _ => ReadSize::default(),
+        };
+        path.iter().next_ops(request).1.iter().map(size).sum()
     }
-}
-
-/// Returns the range of the pairs in an operation's response. Ignores nested transactions.
-pub fn returned_range(operation: &Op) -> Option<pb::RangeRequest> {
-    let (key, range_end) = match operation {
-        Op::RequestRange(range) if !range.count_only => return Some(range.clone()),
-        Op::RequestPut(put) if put.prev_kv => (put.key.clone(), Default::default()),
-        Op::RequestDeleteRange(delete) if delete.prev_kv => (delete.key.clone(), delete.range_end.clone()),
-        _ => return None,
-    };
-    Some(pb::RangeRequest { key, range_end, ..Default::default() })
 }
 
 impl ReadSize {

@@ -62,13 +62,12 @@ impl Budget {
     }
 
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
-        Arc::clone(&self.free).try_acquire_many_owned(permits(bytes.min(self.total_bytes()))).ok()
+        Arc::clone(&self.free).try_acquire_many_owned(permits(bytes)).ok()
     }
 
-    /// Waits until `bytes` or the whole budget are free. Callers are served in order. Returns `None` if the queue stays
-    /// stalled.
+    /// Waits until `bytes` are free. Callers are served in order. Returns `None` if the queue stays stalled.
     pub async fn reserve(&self, bytes: usize) -> Option<Reservation> {
-        let acquire = Arc::clone(&self.free).acquire_many_owned(permits(bytes.min(self.total_bytes())));
+        let acquire = Arc::clone(&self.free).acquire_many_owned(permits(bytes));
         let (granted, stalled) = (self.granted.clone(), self.stalled.clone());
         // The timeout needs its own task: a connection stops polling a stream whose client doesn't read.
         let task = tokio::spawn(async move {

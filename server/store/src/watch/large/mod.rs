@@ -100,7 +100,7 @@ impl Cursor {
         // The stream keeps none of the following pages without a reservation, so they needn't be small.
         let pages = &Pages { page_bytes: self.hub.options().max_unshared_bytes(), ..pages.clone() };
         // Reading twice gives the exact size. Streams that reserved page by page could wait for each other.
-        let (bytes, budget_bytes) = (self.measure(pages, first).await?, self.hub.max_response_bytes());
+        let (bytes, budget_bytes) = (self.measure(pages, first).await?, self.hub.budget().total_bytes());
         if bytes <= budget_bytes {
             self.reservation = self.hub.budget().reserve(bytes).await;
         }
@@ -126,7 +126,7 @@ impl Cursor {
 
     /// Reserves memory for a response of one page, unless it has about the usual size. It never cancels the watcher.
     async fn reserve_page(&mut self, pages: &Pages, source: Source, page: Page) -> Result<Page, Error> {
-        let bytes = (self.copies * page.bytes).min(self.hub.max_response_bytes());
+        let bytes = (self.copies * page.bytes).min(self.hub.budget().total_bytes());
         if bytes <= 2 * pages.page_bytes {
             return Ok(page);
         }
@@ -145,7 +145,7 @@ impl Cursor {
         loop {
             bytes += self.copies * page.bytes;
             drop(page.events);
-            let Some(rest) = page.rest.filter(|_| bytes <= self.hub.max_response_bytes()) else { return Ok(bytes) };
+            let Some(rest) = page.rest.filter(|_| bytes <= self.hub.budget().total_bytes()) else { return Ok(bytes) };
             let pages = pages.clone();
             page = self.read(move |history| Ok(Page { events: Vec::new(), ..pages.read(history, rest)? })).await?;
         }

@@ -25,7 +25,7 @@ pub use reply::Reply;
 pub use sections::{KvResponse, PLACEHOLDER, Section, Sections};
 use tonic::body::Body;
 use tonic::{Response, Status};
-pub use write::reserve_for_write;
+pub use write::{reserve_for_operation, reserve_for_write};
 pub use writer::{Frames, MAX_STALL, Recipient, Writer, error_of};
 
 use crate::status;

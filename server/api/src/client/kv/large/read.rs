@@ -18,7 +18,7 @@ const MAX_CHUNK_BYTES: usize = 16 << 20;
 /// The size of a chunk if the pool is full.
 const MIN_CHUNK_BYTES: usize = 64 << 10;
 /// Smaller responses never wait for their connection.
-const CHARGED_BYTES: usize = 8 << 10;
+pub(super) const CHARGED_BYTES: usize = 8 << 10;
 
 pub trait Read: Send + 'static {
     type Response: KvResponse;
@@ -160,7 +160,7 @@ fn try_buffer<R: Read>(
 fn reserved<R: KvResponse>((message, stored): Streamed<R>, mut reservation: Reservation, size: ReadSize) -> Reply<R> {
     let reply = Reply { message, stored, reservation: None, charge: None };
     reservation.resize(reply.memory_bytes() + page_bytes(size));
-    reply.with_reservation(Some(reservation))
+    Reply { reservation: Some(reservation), ..reply }
 }
 
 pub(super) fn page_bytes(size: ReadSize) -> usize {

@@ -55,10 +55,6 @@ impl<R: KvResponse> Reply<R> {
             || self.message.pair_bytes() > LARGE_BYTES
     }
 
-    pub fn with_reservation(self, reservation: Option<Reservation>) -> Self {
-        Self { reservation, ..self }
-    }
-
     pub fn into_small_response(self) -> Response<R> {
         let mut response = Response::new(self.message);
         if let Some(charge) = self.charge {

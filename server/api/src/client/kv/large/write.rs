@@ -1,64 +1,94 @@
 //! Reserves memory for a write's response before the proposal, because apply can't wait.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
+use quorate_store::ReadSize;
 use quorate_store::auth::{AuthStore, Caller};
-use quorate_store::{Store, returned_range};
 use tonic::Status;
 
-use super::LARGE_BYTES;
-use super::read::page_bytes;
+use super::read::{CHARGED_BYTES, page_bytes};
+use super::{LARGE_BYTES, Reply};
 use crate::client::Member;
 use crate::client::auth::Credentials;
-use crate::memory::Reservation;
 
-/// The size of fewer pairs isn't estimated. This spares the transactions of Kubernetes and of locks a second read.
-const FEW_PAIRS: usize = 4;
+/// More ranges are measured on a blocking thread.
+const FEW_RANGES: usize = 8;
 
+/// Returns a reply that lacks its message.
 pub async fn reserve_for_write(
     member: &Member,
     credentials: &Credentials,
     request: &pb::TxnRequest,
-) -> Result<Option<Reservation>, Status> {
-    match count_few_pairs(member.store(), request, 0) {
-        Some(_) => Ok(None),
-        None => Box::pin(reserve(member, credentials, request.clone())).await,
+) -> Result<Reply<()>, Status> {
+    let mut ranges = Vec::new();
+    collect_ranges(request, &mut ranges);
+    let measure = || ranges.iter().map(|range| member.store().try_read_size(range)).sum::<Option<ReadSize>>();
+    let size = if ranges.len() <= FEW_RANGES { measure() } else { None };
+    if size.is_some_and(|size| size.pair_bytes < CHARGED_BYTES) {
+        return Ok(().into());
     }
+    Box::pin(async {
+        let authorize = |caller: &Caller, auth: &AuthStore| caller.check_txn(auth, request, &mut |_| Ok(()));
+        // Apply decides, because this member may lag.
+        if member.authorize(credentials, authorize).await.is_err() {
+            return Ok(().into());
+        }
+        let size = match size {
+            Some(size) => size,
+            None => {
+                let store = member.store().clone();
+                member.estimates().run(move || ranges.iter().map(|range| store.read_size(range)).sum()).await?
+            }
+        };
+        reserve(member, credentials, size).await
+    })
+    .await
 }
 
-async fn reserve(
+/// Like [`reserve_for_write`], for a put or a deletion with `prev_kv`.
+pub async fn reserve_for_operation(
     member: &Member,
     credentials: &Credentials,
-    request: pb::TxnRequest,
-) -> Result<Option<Reservation>, Status> {
-    let authorize = |caller: &Caller, auth: &AuthStore| caller.check_txn(auth, &request, &mut |_| Ok(()));
-    // Apply decides, because this member may lag.
-    if member.authorize(credentials, authorize).await.is_err() {
-        return Ok(None);
+    operation: Option<Op>,
+) -> Result<Reply<()>, Status> {
+    if operation.is_none() {
+        return Ok(().into());
     }
-    let store = member.store().clone();
-    let size = member.short_reads().run(move || store.txn_size(&request)).await?;
-    if size.buffered_bytes <= LARGE_BYTES {
-        return Ok(None);
-    }
-    let bytes = size.buffered_bytes + page_bytes(size);
-    Ok(Some(match member.memory().buffered.try_reserve(bytes) {
-        Some(reservation) => reservation,
-        None => member.memory().streamed.reserve(&member.client(credentials), bytes).await,
-    }))
+    let request = pb::TxnRequest { success: vec![pb::RequestOp { request: operation }], ..Default::default() };
+    reserve_for_write(member, credentials, &request).await
 }
 
-/// Adds the pairs that both branches return to `pairs`. Returns `None` if they may be many.
-fn count_few_pairs(store: &Store, request: &pb::TxnRequest, pairs: usize) -> Option<usize> {
-    let mut operations = request.success.iter().chain(&request.failure).filter_map(|op| op.request.as_ref());
-    operations.try_fold(pairs, |pairs, operation| {
-        let more = match (operation, returned_range(operation)) {
-            (Op::RequestTxn(nested), _) => return count_few_pairs(store, nested, pairs),
-            (_, None) => 0,
-            (_, Some(range)) if range.range_end.is_empty() || range.limit == 1 => 1,
-            (_, Some(range)) if range.revision > 0 => return None,
-            // Empty ranges count too, which bounds the work on this thread.
-            (_, Some(range)) => store.try_count(&range.key, &range.range_end)?.max(1),
-        };
-        Some(pairs + more).filter(|pairs| *pairs <= FEW_PAIRS)
-    })
+async fn reserve(member: &Member, credentials: &Credentials, size: ReadSize) -> Result<Reply<()>, Status> {
+    let mut reply = Reply::from(());
+    // A lock's range selects many keys, but returns one.
+    if size.buffered_bytes > LARGE_BYTES && size.pair_bytes >= CHARGED_BYTES {
+        let bytes = size.buffered_bytes + page_bytes(size);
+        reply.reservation = Some(match member.memory().buffered.try_reserve(bytes) {
+            Some(reservation) => reservation,
+            None => member.memory().streamed.reserve(&member.client(credentials), bytes).await,
+        });
+    } else if let (Some(account), bytes @ CHARGED_BYTES..) = (&credentials.remote.account, size.pair_bytes) {
+        reply.charge = Some(Arc::new(match account.try_charge_response(bytes) {
+            Some(charge) => charge,
+            None => account.charge_response(bytes).await?,
+        }));
+    }
+    Ok(reply)
+}
+
+/// Takes both branches, because earlier proposals may change which one runs.
+fn collect_ranges(request: &pb::TxnRequest, ranges: &mut Vec<pb::RangeRequest>) {
+    let range =
+        |key: &Bytes, end: &Bytes| pb::RangeRequest { key: key.clone(), range_end: end.clone(), ..Default::default() };
+    for operation in request.success.iter().chain(&request.failure).filter_map(|op| op.request.as_ref()) {
+        match operation {
+            Op::RequestTxn(nested) => collect_ranges(nested, ranges),
+            Op::RequestRange(range) if !range.count_only => ranges.push(range.clone()),
+            Op::RequestPut(put) if put.prev_kv => ranges.push(range(&put.key, &Bytes::new())),
+            Op::RequestDeleteRange(delete) if delete.prev_kv => ranges.push(range(&delete.key, &delete.range_end)),
+            _ => {}
+        }
+    }
 }

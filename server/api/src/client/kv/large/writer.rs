@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// Starts a response of ten frames that holds its client's whole share.
+    /// Starts a response of ten frames that holds an oversized reservation.
     async fn start() -> (Arc<Memory>, Frames) {
         let recipient = Recipient::for_test();
         let memory = recipient.memory.clone();
@@ -161,7 +161,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_response_makes_room_for_waiting_read() {
         let ((memory, frames), started) = (start().await, Instant::now());
-        memory.streamed.reserve(&Client::default(), 1).await;
+        memory.streamed.reserve(&Client::default(), 500).await;
         assert_eq!(started.elapsed().as_secs(), CONTENDED_STALL.as_secs());
         assert_eq!(frames.try_collect::<Vec<_>>().await.unwrap_err().code(), tonic::Code::Unavailable);
     }
