@@ -47,3 +47,14 @@ pub fn purge() {
     // SAFETY: `mi_collect` may be called from any thread at any time, even if mimalloc isn't the global allocator.
     unsafe { libmimalloc_sys::mi_collect(true) };
 }
+
+/// Returns the C library's free memory to the OS. Each of its arenas would otherwise keep its peak of cached blocks.
+///
+/// This locks the arenas, so it must not run at low priority.
+pub fn trim() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `malloc_trim` is thread-safe, and releases only free pages.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}

@@ -13,10 +13,11 @@ use crate::memory_budget::MemoryBudget;
 use crate::memory_limit;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+const STEPS_PER_TRIM: u64 = 6;
 
 pub async fn run(budget: MemoryBudget, member: Member, wal: Wal, metrics: Arc<Metrics>) {
     let memory = member.memory().clone();
-    let mut monitor = Monitor { budget, member, wal, metrics, measured_db_bytes: 0 };
+    let mut monitor = Monitor { budget, member, wal, metrics, measured_db_bytes: 0, steps: 0 };
     let steps = async move {
         // Fails only on a panic, which stops the process.
         while let Ok(next) = threads::spawn_blocking(|| monitor.step()).await {
@@ -34,12 +35,17 @@ struct Monitor {
     metrics: Arc<Metrics>,
     /// The database's size when the index was last measured.
     measured_db_bytes: u64,
+    steps: u64,
 }
 
 impl Monitor {
     fn step(mut self) -> Self {
         self.resize();
         self.measure();
+        self.steps += 1;
+        if self.steps.is_multiple_of(STEPS_PER_TRIM) {
+            crate::memory::trim();
+        }
         self
     }
 

@@ -143,3 +143,15 @@ async fn idle_http1_connections_keep_no_buffer_of_their_large_requests() {
     }
     wait_for_metric(&cluster.members()[0], "quorate_memory_closed_connections_total", |closed| closed == 0).await;
 }
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn member_survives_bulk_loads_that_do_not_fit() {
+    let (_cgroup, cluster) = start().await;
+    let load = async |_| {
+        let client = cluster.client().await.unwrap();
+        join_all((0..300).map(async |_| client.clone().put("k", vec![1; 60_000], None).await.is_ok())).await
+    };
+    assert!(join_all((0..12).map(load)).await.concat().contains(&true));
+    cluster.client().await.unwrap().put("k", "v", None).await.unwrap();
+}

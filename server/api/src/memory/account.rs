@@ -99,7 +99,7 @@ impl Account {
             memory: memory.clone(),
             // Leaves room for about a thousand waiting requests.
             stream_window_bytes: (budget.bytes / 4096).clamp(64 << 10, 1 << 20),
-            connection_window_bytes: (budget.limit_bytes / 4).min(1 << 30) + FREE_WINDOW_BYTES,
+            connection_window_bytes: (budget.limit_bytes / 3).min(1 << 30) + FREE_WINDOW_BYTES,
             address,
             abort,
             bytes: BytesByPart::default(),
@@ -120,16 +120,23 @@ impl Account {
         if streams { self.charge(Part::Connections, STREAM_BYTES) } else { self.charge(Part::Requests, UNARY_BYTES) }
     }
 
+    /// Returns whether both this connection and the member have many requests in progress.
+    pub(super) fn has_request_backlog(&self) -> bool {
+        self.bytes.get(Part::Requests) > ALLOWANCE_BYTES
+            && self.memory.accounts.bytes.get(Part::Requests) > self.memory.budget().bytes / 16
+    }
+
     /// Refuses the large requests of busy connections first, and never the small requests of the others.
     pub(super) fn charge_request(self: &Arc<Self>, bytes: usize, is_large: bool) -> Result<Charge, Status> {
         let (own, all) = (self.bytes.get(Part::Requests), self.memory.accounts.bytes.get(Part::Requests));
         let limit = self.memory.budget().limit_bytes;
         let fits = match (is_large, own > ALLOWANCE_BYTES) {
-            (true, true) => all < limit / 4 && own < self.connection_window_bytes - FREE_WINDOW_BYTES,
+            (true, true) => all < limit / 4,
             (true, false) | (false, true) => all < limit / 3,
             (false, false) => true,
         };
-        if fits { Ok(self.charge(Part::Requests, bytes)) } else { Err(self.refuse()) }
+        let has_window = own < self.connection_window_bytes - FREE_WINDOW_BYTES;
+        if fits && has_window { Ok(self.charge(Part::Requests, bytes)) } else { Err(self.refuse()) }
     }
 
     /// Returns `None` if the member has many unsent responses, and this connection has used its allowance.

@@ -19,8 +19,9 @@ use super::{Account, Charge, Reservation};
 use crate::client::GRPC_HEADER_BYTES;
 use crate::status;
 
-/// Smaller requests never wait.
 const LARGE_BYTES: usize = 64 << 10;
+/// Smaller requests never wait. Those up to [`LARGE_BYTES`] wait only in a bulk load.
+const MEDIUM_BYTES: usize = 8 << 10;
 /// The decoded request and its proposal.
 const COPIES: usize = 2;
 /// While others wait for its memory, a large request must progress by this much in this time.
@@ -68,11 +69,12 @@ impl<C: Fn() -> Client + Send + Sync + 'static> Admission<C> {
     /// Returns the wait of a large request.
     fn admit(self: &Arc<Self>, bytes: usize) -> Result<Option<BoxFuture<'static, ()>>, Status> {
         let (bytes, is_large) = (bytes.min(self.max_bytes), bytes > LARGE_BYTES);
-        let Some(client) = self.client.as_ref().filter(|_| is_large) else {
-            *self.held.lock() = (Some(self.account.charge_request(bytes, is_large)?), None);
+        let waits = is_large || bytes > MEDIUM_BYTES && self.account.has_request_backlog();
+        let Some(client) = self.client.as_ref().filter(|_| waits) else {
+            *self.held.lock() = (Some(self.account.charge_request(COPIES * bytes, is_large)?), None);
             return Ok(None);
         };
-        let received = self.account.charge_request(bytes.min(self.account.stream_window_bytes), true)?;
+        let received = self.account.charge_request(bytes.min(self.account.stream_window_bytes), is_large)?;
         *self.held.lock() = (Some(received), None);
         let (admission, client) = (self.clone(), client());
         Ok(Some(Box::pin(async move {

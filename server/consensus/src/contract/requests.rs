@@ -145,3 +145,16 @@ async fn commits_are_reported_while_store_hangs() {
     }
     assert_eq!(member.store.applied(), applied);
 }
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_proposals_hold_their_memory_until_commit() {
+    let member = Member::leader(VOTERS).await;
+    let (last, large) = (member.raft.last_index(), put_request(12 << 20));
+    member.set_unreachable(true).await;
+    for request in [large.clone(), large.clone(), large.clone(), put_request(1)] {
+        timeout(MARGIN, member.raft.append(request, None)).await.unwrap_err();
+    }
+    assert_eq!(member.raft.last_index(), last + 3);
+    member.set_unreachable(false).await;
+    in_time(member.raft.append(large, None)).await.unwrap();
+}
