@@ -75,6 +75,8 @@ pub struct Reservation {
     bytes: usize,
     /// `None` after [`Pool::try_reserve`].
     ticket: Option<Box<Ticket>>,
+    /// Whether a client that stalls should soon lose it to those who wait.
+    pub is_preemptible: bool,
 }
 
 impl Pool {
@@ -110,7 +112,7 @@ impl Pool {
         let State { size_bytes, usage, .. } = &mut *self.0.lock();
         (bytes <= size_bytes.saturating_sub(usage.reserved_bytes) / 2).then(|| {
             usage.reserved_bytes += bytes;
-            Reservation { pool: self.clone(), bytes, ticket: None }
+            Reservation { pool: self.clone(), bytes, ticket: None, is_preemptible: false }
         })
     }
 
@@ -123,7 +125,8 @@ impl Pool {
         };
         let (grant, granted) = oneshot::channel();
         let ticket = self.0.lock().enqueue(user, client.address, bytes, grant);
-        let reservation = Reservation { pool: self.clone(), bytes, ticket: Some(Box::new(ticket)) };
+        let reservation =
+            Reservation { pool: self.clone(), bytes, ticket: Some(Box::new(ticket)), is_preemptible: true };
         // The sender is dropped only with the reservation.
         let _ = granted.await;
         reservation
@@ -208,11 +211,6 @@ impl State {
 }
 
 impl Reservation {
-    /// Returns whether others may have to wait for this memory.
-    pub fn is_awaited(&self) -> bool {
-        self.ticket.is_some()
-    }
-
     /// Replaces the estimate by the memory in use. It never waits, because that memory is allocated already.
     pub fn resize(&mut self, bytes: usize) {
         let (before, mut state) = (std::mem::replace(&mut self.bytes, bytes), self.pool.0.lock());

@@ -65,10 +65,13 @@ async fn reserve(member: &Member, credentials: &Credentials, size: ReadSize) -> 
     // A lock's range selects many keys, but returns one.
     if size.buffered_bytes > LARGE_BYTES && size.pair_bytes >= CHARGED_BYTES {
         let bytes = size.buffered_bytes + page_bytes(size);
-        reply.reservation = Some(match member.memory().buffered.try_reserve(bytes) {
+        let mut reservation = match member.memory().buffered.try_reserve(bytes) {
             Some(reservation) => reservation,
             None => member.memory().streamed.reserve(&member.client(credentials), bytes).await,
-        });
+        };
+        // The client can't get this response again.
+        reservation.is_preemptible = false;
+        reply.reservation = Some(reservation);
     } else if let (Some(account), bytes @ CHARGED_BYTES..) = (&credentials.remote.account, size.pair_bytes) {
         reply.charge = Some(Arc::new(match account.try_charge_response(bytes) {
             Some(charge) => charge,

@@ -117,8 +117,8 @@ impl Writer {
                 slot.map_err(|_| Status::cancelled("context canceled"))?.send(mem::take(&mut self.frame).into());
                 return Ok(());
             }
-            let is_awaited = self.reservation.as_ref().is_some_and(Reservation::is_awaited);
-            if (is_awaited && memory.streamed.usage().waiting > 0) || started.elapsed() >= MAX_STALL {
+            let is_preemptible = self.reservation.as_ref().is_some_and(|reservation| reservation.is_preemptible);
+            if (is_preemptible && memory.streamed.usage().waiting > 0) || started.elapsed() >= MAX_STALL {
                 break;
             }
         }
@@ -146,10 +146,11 @@ mod tests {
     use super::*;
 
     /// Starts a response of ten frames that holds an oversized reservation.
-    async fn start() -> (Arc<Memory>, Frames) {
+    async fn start(is_preemptible: bool) -> (Arc<Memory>, Frames) {
         let recipient = Recipient::for_test();
         let memory = recipient.memory.clone();
-        let reservation = memory.streamed.reserve(&Client::default(), 100).await;
+        let mut reservation = memory.streamed.reserve(&Client::default(), 100).await;
+        reservation.is_preemptible = is_preemptible;
         let frames = recipient.send(async move |mut writer| {
             writer.reservation = Some(reservation);
             writer.write(&vec![0; 10 * FRAME_BYTES]).await?;
@@ -160,15 +161,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_response_makes_room_for_waiting_read() {
-        let ((memory, frames), started) = (start().await, Instant::now());
-        memory.streamed.reserve(&Client::default(), 500).await;
-        assert_eq!(started.elapsed().as_secs(), CONTENDED_STALL.as_secs());
-        assert_eq!(frames.try_collect::<Vec<_>>().await.unwrap_err().code(), tonic::Code::Unavailable);
+        for (is_preemptible, stall) in [(true, CONTENDED_STALL), (false, MAX_STALL)] {
+            let ((memory, frames), started) = (start(is_preemptible).await, Instant::now());
+            memory.streamed.reserve(&Client::default(), 500).await;
+            assert_eq!(started.elapsed().as_secs(), stall.as_secs());
+            assert_eq!(frames.try_collect::<Vec<_>>().await.unwrap_err().code(), tonic::Code::Unavailable);
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn uncontended_response_ends_only_after_longest_stall() {
-        let (memory, mut frames) = start().await;
+        let (memory, mut frames) = start(true).await;
         for _ in 0..3 {
             tokio::time::sleep(MAX_STALL - CONTENDED_STALL).await;
             frames.next().await.unwrap().unwrap();
