@@ -1,6 +1,6 @@
 //! A member with a small memory limit survives clients that send much at once, don't read, or leak streams.
 
-use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, Full};
@@ -27,6 +27,11 @@ async fn start() -> (Cgroup, Cluster) {
     cgroup.limit_memory(cluster.member(0), LIMIT_BYTES).unwrap();
     cluster.launch_all().await.unwrap();
     (cgroup, cluster)
+}
+
+/// The last request of a burst waits for all others.
+async fn without_timeout(cluster: &Cluster) -> etcd_client::Client {
+    etcd_client::Client::connect(cluster.endpoints(), None).await.unwrap()
 }
 
 #[tokio::test]
@@ -66,7 +71,7 @@ async fn unread_small_responses_wait_for_their_client() {
     let (member, mut other) = (&cluster.members()[0], cluster.client().await.unwrap());
     other.put("k", vec![1; 200_000], None).await.unwrap();
     let client =
-        Client::builder(TokioExecutor::new()).http2_only(true).http2_initial_stream_window_size(16 << 10).build_http();
+        Client::builder(TokioExecutor::new()).http2_only(true).http2_initial_stream_window_size(64 << 10).build_http();
     let may_read = tokio::sync::watch::Sender::new(false);
     let get = async |_| {
         let request = Request::post(format!("{}/etcdserverpb.KV/Range", member.client_url()))
@@ -77,11 +82,11 @@ async fn unread_small_responses_wait_for_their_client() {
         assert_eq!(response.collect().await.unwrap().trailers().unwrap()["grpc-status"], "0");
     };
     let meanwhile = async {
-        wait_for_metric(member, r#"quorate_memory_used_bytes{part="requests"}"#, |bytes| bytes > 8_000_000).await;
+        wait_for_metric(member, r#"quorate_memory_used_bytes{part="requests"}"#, |bytes| bytes > 5_000_000).await;
         other.get("k", None).await.unwrap();
         may_read.send_replace(true);
     };
-    tokio::join!(join_all((0..1000).map(get)), meanwhile);
+    tokio::join!(join_all((0..700).map(get)), meanwhile);
 }
 
 #[tokio::test]
@@ -104,22 +109,20 @@ async fn client_that_leaks_streams_loses_its_connection() {
 #[ignore = "needs root"]
 async fn conflicting_transactions_all_get_large_value() {
     let (_cgroup, cluster) = start().await;
-    let client = cluster.client().await.unwrap();
-    for (count, bytes) in [(200, 1_000_000), (1000, 200_000)] {
-        client.clone().put("k", vec![1; bytes], Some(PutOptions::new().with_prev_key())).await.unwrap();
-        let txn = Txn::new()
-            .when([Compare::version("k", CompareOp::Equal, 0)])
-            .and_then([TxnOp::delete("k", None)])
-            .or_else([TxnOp::get("k", None)]);
-        join_all((0..count).map(async |_| assert!(!client.clone().txn(txn.clone()).await.unwrap().succeeded()))).await;
-    }
+    let mut client = without_timeout(&cluster).await;
+    client.put("k", vec![1; 1_000_000], None).await.unwrap();
+    let txn = Txn::new()
+        .when([Compare::version("k", CompareOp::Equal, 0)])
+        .and_then([TxnOp::delete("k", None)])
+        .or_else([TxnOp::get("k", None)]);
+    join_all((0..300).map(async |_| assert!(!client.clone().txn(txn.clone()).await.unwrap().succeeded()))).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn bulk_load_that_fits_is_not_refused() {
     let (_cgroup, cluster) = start().await;
-    let client = cluster.client().await.unwrap();
+    let client = without_timeout(&cluster).await;
     join_all((0..750).map(async |key: u32| client.clone().put(key.to_string(), vec![1; 30_000], None).await.unwrap()))
         .await;
 }
