@@ -52,7 +52,7 @@ async fn large_puts_wait_and_small_put_on_their_connection_overtakes_them() {
     };
     let json = format!(r#"{{"key":"aw==","value":"{}"}}"#, "AAAA".repeat(200_000));
     let json_put = async |_| {
-        let response = Gateway::new(&member.endpoint()).send("POST", "/v3/kv/put", json.clone().into()).await.unwrap();
+        let response = Gateway::new(&member.endpoint()).send("POST", "/v3/kv/put", json.clone()).await.unwrap();
         assert!(response.body.contains("revision"), "{}", response.body);
     };
     let small = async {
