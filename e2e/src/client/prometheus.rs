@@ -182,9 +182,10 @@ fn collect(value: &Value, expressions: &mut Vec<String>) {
 fn metric_names(expression: &str) -> impl Iterator<Item = String> {
     let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let metrics = words.filter(|word| {
-        ["etcd_", "grpc_server_", "process_", "quorate_memory_used"].iter().any(|start| word.starts_with(start))
+        ["etcd_", "grpc_server_", "process_", "quorate_memory_"].iter().any(|start| word.starts_with(start))
     });
-    metrics.map(str::to_owned)
+    // This one has no series while nobody waits.
+    metrics.filter(|name| *name != "quorate_memory_waiting_by_client").map(str::to_owned)
 }
 
 /// Parses a line of a scrape. Returns the series with the labels that Prometheus adds, and its value.
