@@ -66,6 +66,10 @@ impl Memory {
         self.stalled_streams.fetch_add(1, Relaxed);
     }
 
+    pub(crate) fn stalls(&self) -> u64 {
+        self.stalled_streams.load(Relaxed)
+    }
+
     pub(crate) fn report(&self, metrics: &metrics::Memory) {
         let mut clients = BTreeMap::new();
         for (name, pool) in self.pools() {
@@ -84,7 +88,7 @@ impl Memory {
         set_counter(&metrics.streamed_reads, self.streamed.usage().queued);
         set_counter(&metrics.refused_requests, self.refused_requests.load(Relaxed));
         set_counter(&metrics.closed_connections, self.closed_connections.load(Relaxed));
-        set_counter(&metrics.stalled_streams, self.stalled_streams.load(Relaxed));
+        set_counter(&metrics.stalled_streams, self.stalls());
     }
 
     fn budget(&self) -> Budget {

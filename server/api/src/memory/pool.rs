@@ -164,20 +164,18 @@ impl State {
     fn next(&self) -> Option<(Ticket, usize)> {
         let firsts = self.users.iter().flat_map(|(id, user)| {
             user.connections.iter().filter_map(move |(address, connection)| {
-                let (arrival, Waiter { bytes, max_charge, .. }) = connection.waiting.first_key_value()?;
+                let (arrival, waiter) = connection.waiting.first_key_value()?;
                 let order = (user.bytes + connection.bytes, user.since, connection.since);
-                let fits = bytes <= max_charge || self.usage.reserved_bytes + bytes <= 2 * self.size_bytes;
-                (fits || self.oversized_reservations == 0).then_some((
-                    order,
-                    *arrival,
-                    id,
-                    *address,
-                    *bytes,
-                    *max_charge,
-                ))
+                Some((order, *arrival, id, *address, waiter.bytes, waiter.max_charge))
             })
         });
-        let ((held, ..), arrival, user, address, bytes, max_charge) = firsts.min()?;
+        // Oversized requests keep their order. Otherwise the largest might never fit.
+        let oversized =
+            firsts.clone().filter(|(.., bytes, max_charge)| bytes > max_charge).min().filter(|(.., bytes, _)| {
+                self.oversized_reservations == 0 || self.usage.reserved_bytes + bytes <= 2 * self.size_bytes
+            });
+        let ((held, ..), arrival, user, address, bytes, max_charge) =
+            firsts.filter(|(.., bytes, max_charge)| bytes <= max_charge).chain(oversized).min()?;
         (held + self.charged_bytes < self.size_bytes)
             .then(|| (Ticket { user: user.clone(), address, arrival, max_charge }, bytes))
     }
@@ -211,6 +209,15 @@ impl State {
 }
 
 impl Reservation {
+    /// Returns whether a user waits who holds no more than this one. Those who hold more wait for themselves.
+    pub fn is_contended(&self) -> bool {
+        let users = &self.pool.0.lock().users;
+        let Some(holder) = self.ticket.as_ref().and_then(|ticket| users.get(&ticket.user)) else { return false };
+        let mut connections =
+            users.values().filter(|user| user.bytes <= holder.bytes).flat_map(|user| user.connections.values());
+        connections.any(|connection| !connection.waiting.is_empty())
+    }
+
     /// Replaces the estimate by the memory in use. It never waits, because that memory is allocated already.
     pub fn resize(&mut self, bytes: usize) {
         let (before, mut state) = (std::mem::replace(&mut self.bytes, bytes), self.pool.0.lock());
@@ -304,6 +311,27 @@ mod tests {
         let _slow = memory.reserve(&one, 70).now_or_never().unwrap();
         assert!(memory.reserve(&one, 10).now_or_never().is_some());
         assert!(memory.reserve(&other, 70).now_or_never().is_some());
+    }
+
+    #[test]
+    fn huge_response_is_not_overtaken_by_oversized_ones() {
+        let (memory, [one, two, three]) = (pool(100), [1, 2, 3].map(|host| client(host, 0)));
+        let first = memory.reserve(&one, 30).now_or_never().unwrap();
+        let mut huge = memory.reserve(&two, 500).boxed();
+        assert!((&mut huge).now_or_never().is_none() && memory.reserve(&three, 30).now_or_never().is_none());
+        assert!(memory.reserve(&three, 10).now_or_never().is_some());
+        drop(first);
+        assert!(huge.now_or_never().is_some());
+    }
+
+    #[test]
+    fn user_that_exceeds_its_share_preempts_only_itself() {
+        let (memory, [slow, busy]) = (pool(100), [1, 2].map(|host| client(host, 0)));
+        let (slow, held) = (memory.reserve(&slow, 10).now_or_never().unwrap(), reserve_all(&memory, &busy));
+        assert!(!held[0].is_contended());
+        let mut waiting = memory.reserve(&busy, 10).boxed();
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(held[0].is_contended() && !slow.is_contended());
     }
 
     #[test]

@@ -117,8 +117,8 @@ impl Writer {
                 slot.map_err(|_| Status::cancelled("context canceled"))?.send(mem::take(&mut self.frame).into());
                 return Ok(());
             }
-            let is_preemptible = self.reservation.as_ref().is_some_and(|reservation| reservation.is_preemptible);
-            if (is_preemptible && memory.streamed.usage().waiting > 0) || started.elapsed() >= MAX_STALL {
+            let is_preempted = self.reservation.as_ref().is_some_and(|held| held.is_preemptible && held.is_contended());
+            if is_preempted || started.elapsed() >= MAX_STALL {
                 break;
             }
         }
@@ -177,6 +177,6 @@ mod tests {
             frames.next().await.unwrap().unwrap();
         }
         tokio::time::sleep(MAX_STALL + CONTENDED_STALL).await;
-        assert_eq!(memory.streamed.usage().reserved_bytes, 0);
+        assert_eq!((memory.streamed.usage().reserved_bytes, memory.stalls()), (0, 1));
     }
 }
