@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock, Weak};
@@ -23,7 +24,7 @@ const STREAM_BYTES: usize = 16 << 10;
 const UNARY_BYTES: usize = 8 << 10;
 /// The small requests, and the small responses, that a connection may have whatever the others hold.
 const ALLOWANCE_BYTES: usize = 256 << 10;
-/// How long a response waits for its client to read earlier ones.
+/// How long responses wait for a client that reads none of the earlier ones.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The part of the HTTP/2 connection window that waiting requests can't fill.
 const FREE_WINDOW_BYTES: usize = 4 << 20;
@@ -74,7 +75,11 @@ pub struct Account {
     pub(super) address: Option<SocketAddr>,
     pub(super) abort: CancellationToken,
     pub(super) bytes: BytesByPart,
+    /// What the socket has accepted.
+    pub(crate) sent_bytes: AtomicUsize,
     response_allowance: Arc<Semaphore>,
+    /// The waits for `response_allowance` that have succeeded.
+    response_grants: AtomicU64,
     id: u64,
 }
 
@@ -103,7 +108,9 @@ impl Account {
             address,
             abort,
             bytes: BytesByPart::default(),
+            sent_bytes: AtomicUsize::new(0),
             response_allowance: Arc::new(Semaphore::new(ALLOWANCE_BYTES)),
+            response_grants: AtomicU64::new(0),
             id: memory.accounts.next_id.fetch_add(1, Relaxed),
         });
         memory.accounts.open.lock().insert(account.id, Arc::downgrade(&account));
@@ -139,6 +146,12 @@ impl Account {
         if fits && has_window { Ok(self.charge(Part::Requests, bytes)) } else { Err(self.refuse()) }
     }
 
+    /// Returns `None` unless the member stays far from refusing requests.
+    pub(super) fn try_charge_request(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
+        let charge = self.charge(Part::Requests, bytes);
+        (self.memory.accounts.bytes.get(Part::Requests) <= self.memory.budget().limit_bytes / 8).then_some(charge)
+    }
+
     /// Returns `None` if the member has many unsent responses, and this connection has used its allowance.
     pub(crate) fn try_charge_response(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
         let mut charge = self.charge(Part::Responses, bytes);
@@ -150,8 +163,16 @@ impl Account {
 
     /// Waits for the connection's allowance.
     pub(crate) async fn charge_response(self: &Arc<Self>, bytes: usize) -> Result<Charge, Status> {
-        let allowance = self.response_allowance.clone().acquire_many_owned(permits(bytes));
-        let allowance = tokio::time::timeout(RESPONSE_TIMEOUT, allowance).await.map_err(|_| self.refuse())?;
+        let mut wait = pin!(self.response_allowance.clone().acquire_many_owned(permits(bytes)));
+        let allowance = loop {
+            let grants = self.response_grants.load(Relaxed);
+            match tokio::time::timeout(RESPONSE_TIMEOUT, &mut wait).await {
+                Ok(allowance) => break allowance,
+                Err(_) if self.response_grants.load(Relaxed) == grants => return Err(self.refuse()),
+                Err(_) => {}
+            }
+        };
+        self.response_grants.fetch_add(1, Relaxed);
         let mut charge = self.charge(Part::Responses, bytes);
         charge._allowance = allowance.ok();
         Ok(charge)
@@ -207,7 +228,7 @@ impl Drop for Charge {
 }
 
 #[cfg(test)]
-pub(super) fn for_test<const N: usize>(hosts: [u8; N]) -> [Arc<Account>; N] {
+pub fn for_test<const N: usize>(hosts: [u8; N]) -> [Arc<Account>; N] {
     let memory = Memory::new(super::Budget { bytes: 96 << 20, limit_bytes: 96 << 20 });
     hosts.map(|host| Account::open(&memory, Some(([127, 0, 0, host], 0).into()), CancellationToken::new()))
 }
@@ -239,5 +260,15 @@ mod tests {
         assert!(stalled.charge_response(100_000).await.is_err());
         unread.pop();
         assert!(stalled.charge_response(100_000).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn responses_wait_as_long_as_their_client_reads() {
+        let [account] = for_test([1]);
+        let respond = async |_| {
+            let _charge = account.charge_response(ALLOWANCE_BYTES).await.unwrap();
+            tokio::time::sleep(RESPONSE_TIMEOUT / 2).await;
+        };
+        futures::future::join_all((0..5).map(respond)).await;
     }
 }

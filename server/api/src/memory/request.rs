@@ -24,6 +24,8 @@ const LARGE_BYTES: usize = 64 << 10;
 const MEDIUM_BYTES: usize = 8 << 10;
 /// The decoded request and its proposal.
 const COPIES: usize = 2;
+/// A request that takes longer to arrive leaves the pool, if the member has memory to spare.
+const SLOW_UPLOAD: Duration = Duration::from_millis(250);
 /// While others wait for its memory, a large request must progress by this much in this time.
 const MIN_PROGRESS_BYTES: usize = 16 << 10;
 const MAX_STALL: Duration = Duration::from_secs(10);
@@ -94,6 +96,7 @@ pub struct Gate<B, C> {
     admitted_bytes: usize,
     /// Returns the frame that has begun the wait, and its arrival.
     waiting: Option<BoxFuture<'static, (Frame<Bytes>, Instant)>>,
+    slow: Option<Pin<Box<Sleep>>>,
     stall: Option<Pin<Box<Sleep>>>,
     /// The `received_bytes` at which the client last paused. Data that was buffered before its turn is no progress.
     paused_at: Option<usize>,
@@ -101,11 +104,26 @@ pub struct Gate<B, C> {
 
 impl<B, C> Gate<B, C> {
     pub fn new(body: B, admission: Option<Arc<Admission<C>>>) -> Self {
-        Self { body, admission, received_bytes: 0, admitted_bytes: 0, waiting: None, stall: None, paused_at: None }
+        Self {
+            body,
+            admission,
+            received_bytes: 0,
+            admitted_bytes: 0,
+            waiting: None,
+            slow: None,
+            stall: None,
+            paused_at: None,
+        }
     }
 
     fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         let (Some(stall), Some(admission)) = (&mut self.stall, &self.admission) else { return Poll::Pending };
+        if self.slow.take_if(|slow| slow.poll_unpin(cx).is_ready()).is_some()
+            && let Some(charge) =
+                admission.account.try_charge_request(COPIES * self.admitted_bytes.min(admission.max_bytes))
+        {
+            *admission.held.lock() = (Some(charge), None);
+        }
         if self.received_bytes >= *self.paused_at.get_or_insert(self.received_bytes) + MIN_PROGRESS_BYTES {
             self.paused_at = Some(self.received_bytes);
             stall.as_mut().reset(Instant::now() + MAX_STALL);
@@ -134,7 +152,7 @@ where
         if let Some(waiting) = &mut gate.waiting {
             let (frame, arrival) = ready!(waiting.poll_unpin(cx));
             let stall = sleep(MAX_STALL.saturating_sub(arrival.elapsed()).max(MIN_STALL));
-            (gate.waiting, gate.stall) = (None, Some(Box::pin(stall)));
+            (gate.waiting, gate.slow, gate.stall) = (None, Some(Box::pin(sleep(SLOW_UPLOAD))), Some(Box::pin(stall)));
             return Poll::Ready(Some(Ok(frame)));
         }
         let frame = match Pin::new(&mut gate.body).poll_frame(cx) {
@@ -167,7 +185,7 @@ mod tests {
     use http_body_util::{BodyExt, StreamBody};
 
     use super::*;
-    use crate::memory::account;
+    use crate::memory::{Part, account};
 
     /// Returns a request that stalls after `data`.
     fn request(account: &Arc<Account>, encoding: Encoding, data: &[u8]) -> impl Body<Error = BoxError> + Unpin + use<> {
@@ -178,8 +196,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_request_waits_until_stalled_one_fails() {
+    async fn slow_uploads_leave_pool() {
         let [account] = account::for_test([1]);
+        let mut uploads = [(); 5].map(|()| request(&account, Encoding::Json(Some(1 << 20)), b"{"));
+        for upload in &mut uploads {
+            assert!(upload.frame().now_or_never().is_some());
+            assert!(tokio::time::timeout(2 * SLOW_UPLOAD, upload.frame()).await.is_err());
+        }
+        assert_eq!((account.memory.requests.usage().reserved_bytes, account.bytes.get(Part::Requests)), (0, 10 << 20));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_spare_memory_large_request_waits_until_stalled_one_fails() {
+        let [account, other] = account::for_test([1, 2]);
+        let _spare = other.try_charge_request(12 << 20).unwrap();
         for (encoding, data) in [
             (Encoding::Grpc, &[0, 0, 32, 0, 0][..]),
             (Encoding::Json(Some(2 << 20)), b"{"),
