@@ -268,12 +268,11 @@ async fn refused_put_of_long_key_has_short_line() {
     let put = json!({"key": BASE64_STANDARD.encode(&key)}).to_string();
     client.put(key, "", None).await.unwrap_err();
     enable_auth(&mut client).await;
+    let gateway = Gateway::new(&cluster.member(0).endpoint());
     // The deadline may expire before the refusal. With this token it does, because the member waits for its index.
     for deadline in ["1m", "10m", "200m"] {
         let headers = [("grpc-timeout", deadline), ("authorization", "abcdefghijklmnop.999999")];
         for headers in [&headers[..1], &headers[..]] {
-            // A response before the end of the body closes the connection.
-            let gateway = Gateway::new(&cluster.member(0).endpoint());
             assert_ne!(gateway.send_with_headers("POST", "/v3/kv/put", headers, put.clone()).await.unwrap().code, 200);
         }
     }

@@ -10,13 +10,13 @@ use axum::routing::{any, get};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use http::request::Parts;
-use http::{HeaderMap, Method, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::call::{Call, CallResponse, Deadline, ResponseBody};
 use super::json_body::JsonBody;
@@ -40,6 +40,8 @@ const COMMON_NAME_ERROR: &str =
 /// names and numbers add more.
 const JSON_GROWTH: usize = 2;
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
+/// hyper discards this much of an unread body.
+const SHORT_BODY_BYTES: usize = 8 << 10;
 
 /// Handle to the JSON gateway. Cheap to clone.
 #[derive(Clone)]
@@ -91,7 +93,7 @@ impl Gateway {
         let method = &route.method;
         let rpc = remote.account.as_ref().map(|account| account.charge_rpc(method.is_server_streaming()));
         let admission = remote.account.clone().filter(|_| !method.is_client_streaming()).map(|account| {
-            let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+            let length = content_length(headers);
             let client = self.0.services.lazy_client(metadata.as_ref(), &request.extensions);
             Admission::new(account, route.grpc_path.path(), Encoding::Json(length), self.object_limit_bytes(), client)
         });
@@ -139,8 +141,25 @@ async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
     let chunks = body.into_data_stream().map(|chunk| chunk.map_err(tower::BoxError::from));
     match gateway.call(&parts.method, &parts, &parts.headers, Box::pin(chunks)).await {
         Ok(response) => respond(response, parts.version).await,
-        Err(status) => responses::error_response(&status),
+        Err(status) => {
+            let mut response = responses::error_response(&status);
+            if may_close_connection(&parts, &status) {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        }
     }
+}
+
+/// These errors can precede the end of the body. hyper then closes the connection without telling the client.
+fn may_close_connection(request: &Parts, error: &Status) -> bool {
+    request.version == http::Version::HTTP_11
+        && matches!(error.code(), Code::DeadlineExceeded | Code::ResourceExhausted | Code::Unavailable)
+        && content_length(&request.headers).is_none_or(|bytes| bytes > SHORT_BODY_BYTES)
+}
+
+fn content_length(headers: &HeaderMap) -> Option<usize> {
+    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 async fn respond(response: CallResponse, version: http::Version) -> Response {
