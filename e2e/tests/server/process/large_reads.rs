@@ -97,10 +97,10 @@ async fn concurrent_lists_complete_within_budget() {
         }
     };
     join_all((0..30).map(|at| list(["Range", "Txn"][at % 2]))).await;
+    // These exhaust the first pool, so their chunks shrink.
+    join_all((0..10).map(|_| list("RangeStream"))).await;
     let growth = ResourceUsage::from_pid(pid).unwrap().peak_rss_bytes - before;
     assert!(growth < BUDGET_BYTES / 2, "{} MiB", growth >> 20);
-    // These exhaust the first pool, so their chunks shrink. Their memory exceeds that bound: see the known issues.
-    join_all((0..10).map(|_| list("RangeStream"))).await;
 }
 
 #[tokio::test]
@@ -138,6 +138,7 @@ async fn stalled_lists_delay_no_page_and_hold_nothing_after_disconnect() {
     assert_eq!(page.into_inner().kvs.len(), 200);
 
     drop(stalled);
+    wait_for_metric(member, r#"quorate_memory_waiting{part="streamed_responses"}"#, |reads| reads == 0).await;
     wait_for_metric(member, "quorate_memory_streamed_reads_total", |reads| reads == 50).await;
     for part in ["streamed_responses", "buffered_responses", "responses"] {
         wait_for_metric(member, &format!("quorate_memory_used_bytes{{part=\"{part}\"}}"), |bytes| bytes == 0).await;
@@ -156,7 +157,7 @@ async fn unread_responses_of_nested_transactions_take_turns() {
 }
 
 #[tokio::test]
-async fn queued_list_survives_unrelated_change_of_roles() {
+async fn lists_survive_unrelated_change_of_roles() {
     let cluster = start().await;
     let (member, mut client) = (&cluster.members()[0], cluster.client().await.unwrap());
     client.user_add("root", "p", None).await.unwrap();
@@ -166,10 +167,10 @@ async fn queued_list_survives_unrelated_change_of_roles() {
         .send("POST", "/v3/auth/authenticate", r#"{"name":"root","password":"p"}"#.into())
         .await
         .unwrap();
-    let header = format!(
-        "Authorization: {}\r\n",
-        serde_json::from_str::<Value>(&login.body).unwrap()["token"].as_str().unwrap()
-    );
+    let token = serde_json::from_str::<Value>(&login.body).unwrap()["token"].as_str().unwrap().to_owned();
+    let (header, mut request) = (format!("Authorization: {token}\r\n"), tonic::Request::new(all()));
+    request.metadata_mut().insert("token", token.parse().unwrap());
+    let chunks = connect(member).await.range_stream(request).await.unwrap().into_inner();
     let lists = join_all((0..14).map(|_| post(member, "range", &header, ALL_AS_JSON))).await;
     wait_for_metric(member, r#"quorate_memory_waiting_by_client{client="root"}"#, |waiting| waiting > 0).await;
     let options = member.connect_options().with_user("root", "p");
@@ -180,4 +181,5 @@ async fn queued_list_survives_unrelated_change_of_roles() {
         .await
         .unwrap();
     join_all(lists.into_iter().map(assert_has_all_values)).await;
+    assert_eq!(chunks.map(|chunk| chunk.unwrap().range_response.unwrap().kvs).concat().await.len(), KEYS);
 }

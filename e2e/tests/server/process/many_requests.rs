@@ -110,12 +110,15 @@ async fn client_that_leaks_streams_loses_its_connection() {
 async fn conflicting_transactions_all_get_large_value() {
     let (_cgroup, cluster) = start().await;
     let mut client = without_timeout(&cluster).await;
-    client.put("k", vec![1; 1_000_000], None).await.unwrap();
     let txn = Txn::new()
         .when([Compare::version("k", CompareOp::Equal, 0)])
         .and_then([TxnOp::delete("k", None)])
         .or_else([TxnOp::get("k", None)]);
-    join_all((0..300).map(async |_| assert!(!client.clone().txn(txn.clone()).await.unwrap().succeeded()))).await;
+    for (requests, bytes) in [(300, 1_000_000), (1000, 200_000)] {
+        client.put("k", vec![1; bytes], None).await.unwrap();
+        join_all((0..requests).map(async |_| assert!(!client.clone().txn(txn.clone()).await.unwrap().succeeded())))
+            .await;
+    }
 }
 
 #[tokio::test]

@@ -117,7 +117,7 @@ impl Service {
             &self.member,
             credentials.remote.account.clone(),
             || self.member.client(credentials),
-            is_long,
+            if is_long { self.member.long_reads() } else { self.member.short_reads() },
             request,
         ))
     }
@@ -200,7 +200,7 @@ impl Service {
         let authorize =
             |caller: &Caller, registry: &AuthStore| caller.check_read(registry, &request.key, &request.range_end);
         let permit = self.member.authorize(credentials, authorize).await?;
-        Ok(range_stream::start(self.member.clone(), self.member.client(credentials), permit, request))
+        Ok(range_stream::start(self.member.clone(), credentials.clone(), permit, request))
     }
 
     pub async fn put(
@@ -217,7 +217,7 @@ impl Service {
         let response = self.member.propose(credentials, request).await?;
         let apply::Response::Put(mut response) = response else { return Err(status::wrong_response()) };
         self.member.fill_header(&mut response.header);
-        Ok(reply.map(|()| response))
+        Ok(reply.with_message(response))
     }
 
     pub async fn delete_range(
@@ -233,7 +233,7 @@ impl Service {
         let response = self.member.propose(credentials, request).await?;
         let apply::Response::DeleteRange(mut response) = response else { return Err(status::wrong_response()) };
         self.member.fill_header(&mut response.header);
-        Ok(reply.map(|()| response))
+        Ok(reply.with_message(response))
     }
 
     pub async fn txn(
@@ -254,7 +254,7 @@ impl Service {
             let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
             let response = self.member.propose(credentials, request).await?;
             let apply::Response::Txn(response) = response else { return Err(status::wrong_response()) };
-            reply.map(|()| response)
+            reply.with_message(response)
         };
         self.member.fill_header(&mut response.message.header);
         Ok(response)

@@ -4,12 +4,12 @@ use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
 use futures::Stream;
-use quorate_activity::Client;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{Error, ReadSize, Store, Streamed};
 use tonic::Status;
 
 use super::large::{self, Reply};
+use crate::client::auth::Credentials;
 use crate::client::member::{Member, Permit};
 
 pub type Chunks = Pin<Box<dyn Stream<Item = Result<Reply<pb::RangeStreamResponse>, Status>> + Send>>;
@@ -49,7 +49,7 @@ impl large::Read for Chunk {
 
 struct Cursor {
     member: Member,
-    client: Client,
+    credentials: Credentials,
     permit: Permit,
     /// Unread part of the range. The first chunk pins its revision.
     remaining: pb::RangeRequest,
@@ -60,10 +60,10 @@ struct Cursor {
     summary: Option<(i64, Option<pb::ResponseHeader>)>,
 }
 
-pub fn start(member: Member, client: Client, permit: Permit, request: pb::RangeRequest) -> Chunks {
+pub fn start(member: Member, credentials: Credentials, permit: Permit, request: pb::RangeRequest) -> Chunks {
     let limit = request.limit;
     let cursor =
-        Cursor { member, client, permit, limit, remaining: request, chunk_keys: FIRST_CHUNK_KEYS, summary: None };
+        Cursor { member, credentials, permit, limit, remaining: request, chunk_keys: FIRST_CHUNK_KEYS, summary: None };
     Box::pin(futures::stream::unfold(Some(cursor), |cursor| async move {
         let cursor = cursor?;
         match cursor.next().await {
@@ -82,13 +82,25 @@ impl Cursor {
         if request.count_only {
             request.limit = self.limit;
         }
-        large::read(&self.member, None, || self.client.clone(), true, Chunk(request)).await
+        large::read(
+            &self.member,
+            None,
+            || self.member.client(&self.credentials),
+            self.member.page_reads(),
+            Chunk(request),
+        )
+        .await
     }
 
     async fn next(mut self) -> Result<(Reply<pb::RangeResponse>, Option<Self>), Status> {
         let mut reply = self.read().await?;
         let part = &mut reply.message;
-        self.permit.confirm(&self.member)?;
+        let pb::RangeRequest { key, range_end, .. } = &self.remaining;
+        self.member
+            .confirm_or_authorize(self.permit, &self.credentials, |caller, auth| {
+                caller.check_read(auth, key, range_end)
+            })
+            .await?;
         if self.summary.is_none() {
             let revision = part.header.as_ref().map(|header| header.revision).unwrap_or_default();
             if self.remaining.revision <= 0 {

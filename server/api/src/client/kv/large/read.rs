@@ -10,6 +10,7 @@ use tonic::Status;
 use super::{KvResponse, LARGE_BYTES, Reply};
 use crate::client::Member;
 use crate::client::kv::ranges;
+use crate::client::kv::read_limiter::ReadLimiter;
 use crate::memory::{Account, Charge, Pool, Reservation};
 use crate::status;
 
@@ -90,10 +91,9 @@ pub async fn read<R: Read>(
     member: &Member,
     account: Option<Arc<Account>>,
     client: impl FnOnce() -> Client,
-    is_long: bool,
+    limiter: &ReadLimiter,
     mut request: R,
 ) -> Result<Reply<R::Response>, Status> {
-    let limiter = if is_long { member.long_reads() } else { member.short_reads() };
     let mut charge = None;
     let reply = loop {
         let (store, pool, account) = (member.store().clone(), member.memory().buffered.clone(), account.clone());

@@ -7,6 +7,7 @@ use quorate_proto::served::etcdserverpb::{self as pb, response_op::Response as O
 use quorate_store::StoredPairs;
 use tonic::{Response, Status};
 
+use super::read::CHARGED_BYTES;
 use super::sections::{Pairs, Sections};
 use super::{KvResponse, LARGE_BYTES, MANY_PAIRS};
 use crate::client::kv::read_limiter::ReadLimiter;
@@ -43,6 +44,17 @@ impl<R> Reply<R> {
 
     pub fn stored_bytes(&self) -> usize {
         self.stored.iter().map(StoredPairs::encoded_bytes).sum()
+    }
+}
+
+impl Reply<()> {
+    /// Completes a write's reply. A small response frees what the other branch would have needed.
+    pub fn with_message<R: KvResponse>(self, message: R) -> Reply<R> {
+        if message.pairs() <= MANY_PAIRS && message.pair_bytes() < CHARGED_BYTES {
+            message.into()
+        } else {
+            self.map(|()| message)
+        }
     }
 }
 
