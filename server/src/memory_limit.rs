@@ -32,6 +32,7 @@ pub fn is_free(bytes: usize) -> bool {
         return true;
     }
     memory::purge();
+    memory::trim();
     fits()
 }
 
