@@ -36,10 +36,9 @@ const MULTI_GET_ROWS: usize = 32;
 const MAX_CACHED_LOOKUPS: usize = 128;
 /// Number of rows that are read between two calls of [`YieldTimer::maybe_yield`], which lets other threads run.
 const ROWS_PER_YIELD_CHECK: usize = 64;
-/// Maximum size of a buffer for copies of rows, unless a single row is larger.
-const MAX_ARENA_CHUNK_BYTES: usize = 64 << 10;
-/// Assumed row size, used to size the buffer of a small read.
-const ESTIMATED_ROW_BYTES: usize = 512;
+/// Sizes of the buffers for copies of rows. For each size in between, mimalloc would keep 512 KiB on each thread.
+const LARGE_CHUNK_BYTES: usize = 64 << 10;
+const MAX_SMALL_CHUNK_BYTES: usize = 8 << 10;
 /// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads
 /// need.
 const MAX_CACHED_READ_ROWS: usize = 8192;
@@ -388,21 +387,22 @@ fn is_scattered(keys: &[RowKey]) -> bool {
 /// buffers is cheap.
 struct RowArena {
     chunk: BytesMut,
-    chunk_bytes: usize,
+    rows_left: usize,
 }
 
 impl RowArena {
     fn for_rows(rows: usize) -> Self {
-        Self {
-            chunk: BytesMut::new(),
-            chunk_bytes: rows.saturating_mul(ESTIMATED_ROW_BYTES).min(MAX_ARENA_CHUNK_BYTES),
-        }
+        Self { chunk: BytesMut::new(), rows_left: rows }
     }
 
     fn copy(&mut self, row: &[u8]) -> Bytes {
         if self.chunk.capacity() < row.len() {
-            self.chunk = BytesMut::with_capacity(self.chunk_bytes.max(row.len()));
+            let rest = self.rows_left.saturating_mul(row.len());
+            let fills_large_chunk = rest > LARGE_CHUNK_BYTES / 2 && row.len() <= LARGE_CHUNK_BYTES / 4;
+            let bytes = if fills_large_chunk { LARGE_CHUNK_BYTES } else { rest.min(MAX_SMALL_CHUNK_BYTES) };
+            self.chunk = BytesMut::with_capacity(bytes.max(row.len()));
         }
+        self.rows_left = self.rows_left.saturating_sub(1);
         self.chunk.extend_from_slice(row);
         self.chunk.split().freeze()
     }
