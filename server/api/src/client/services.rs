@@ -169,9 +169,9 @@ impl Services {
             tracker.finish(refused.code());
             return delayed(refused).map(|refused| Ok(refused.into_http())).boxed();
         }
-        let account = request.extensions().get::<Remote>().and_then(|remote| remote.account.as_ref());
         // The JSON gateway charges its own calls.
-        let (account, json_connection) = if in_process { (None, account.cloned()) } else { (account, None) };
+        let account =
+            request.extensions().get::<Remote>().and_then(|remote| remote.account.as_ref()).filter(|_| !in_process);
         let charge = account.map(|account| account.charge_rpc(streams));
         let admission = account.filter(|_| !streams).map(|account| {
             let client = self.lazy_client(request.headers(), request.extensions());
@@ -184,7 +184,7 @@ impl Services {
         };
         let member = self.member.clone();
         Box::pin(async move {
-            let response = watch::stream_body(decode_error::map_response(future.await?), &member, json_connection);
+            let response = watch::stream_body(decode_error::map_response(future.await?), &member);
             drop(admission);
             let response = tracker.on_response(if in_process { response } else { large::stream_body(response) });
             Ok(match charge {

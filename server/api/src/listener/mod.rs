@@ -5,13 +5,13 @@
 //! response. [`authority`] accepts the invalid `:authority` of old gRPC clients. [`divert`] sends clients to other
 //! members. [`slot`] limits the connections.
 
-mod accounted;
 pub(crate) mod authority;
 pub(crate) mod divert;
 pub(crate) mod drain;
 pub(crate) mod first_request;
 pub(crate) mod linger;
 pub(crate) mod san;
+mod short_reads;
 pub(crate) mod slot;
 pub(crate) mod socket;
 pub(crate) mod tls;
@@ -371,7 +371,7 @@ impl Server {
         let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
         let (stream_window, connection_window) = match &account {
             Some(account) => {
-                stream = Box::new(accounted::Accounted { stream, account: account.clone() });
+                stream = Box::new(short_reads::ShortReads(stream));
                 (account.stream_window_bytes as u32, account.connection_window_bytes as u32)
             }
             None => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),

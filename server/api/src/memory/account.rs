@@ -75,8 +75,6 @@ pub struct Account {
     pub(super) address: Option<SocketAddr>,
     pub(super) abort: CancellationToken,
     pub(super) bytes: BytesByPart,
-    /// What the socket has accepted.
-    pub(crate) sent_bytes: AtomicUsize,
     response_allowance: Arc<Semaphore>,
     /// The waits for `response_allowance` that have succeeded.
     response_grants: AtomicU64,
@@ -108,7 +106,6 @@ impl Account {
             address,
             abort,
             bytes: BytesByPart::default(),
-            sent_bytes: AtomicUsize::new(0),
             response_allowance: Arc::new(Semaphore::new(ALLOWANCE_BYTES)),
             response_grants: AtomicU64::new(0),
             id: memory.accounts.next_id.fetch_add(1, Relaxed),
@@ -228,7 +225,7 @@ impl Drop for Charge {
 }
 
 #[cfg(test)]
-pub fn for_test<const N: usize>(hosts: [u8; N]) -> [Arc<Account>; N] {
+pub(super) fn for_test<const N: usize>(hosts: [u8; N]) -> [Arc<Account>; N] {
     let memory = Memory::new(super::Budget { bytes: 96 << 20, limit_bytes: 96 << 20 });
     hosts.map(|host| Account::open(&memory, Some(([127, 0, 0, host], 0).into()), CancellationToken::new()))
 }

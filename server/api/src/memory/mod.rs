@@ -17,8 +17,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 pub use account::Account;
-#[cfg(test)]
-pub(crate) use account::for_test as accounts_for_test;
 pub(crate) use account::{Charge, Part};
 pub(crate) use pool::{Pool, Reservation};
 use quorate_telemetry::metrics::{self, set_counter};

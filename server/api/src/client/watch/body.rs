@@ -26,7 +26,6 @@ use super::stall;
 use crate::client::Member;
 use crate::client::kv::large::{GRPC_HEADER_BYTES, check_size};
 use crate::coop;
-use crate::memory::Account;
 
 /// Size at which a frame is sent. A larger key-value pair is a frame of its own, and isn't copied.
 const FRAME_BYTES: usize = 32 << 10;
@@ -48,15 +47,10 @@ pub(super) fn respond(responses: ResponseStream) -> Response<ResponseStream> {
 }
 
 /// Replaces tonic's body, if the response opens a watch stream.
-pub fn stream_body(
-    mut response: http::Response<Body>,
-    member: &Member,
-    json_connection: Option<Arc<Account>>,
-) -> http::Response<Body> {
+pub fn stream_body(mut response: http::Response<Body>, member: &Member) -> http::Response<Body> {
     if let Some(Unencoded(responses)) = response.extensions_mut().remove() {
         let body = Body::new(Frames { responses: responses.lock().take(), ..Frames::default() });
-        *response.body_mut() =
-            stall::end_if_unread(body, member.store().watch().stalls(), member.memory().clone(), json_connection);
+        *response.body_mut() = stall::end_if_unread(body, member.store().watch().stalls(), member.memory().clone());
     }
     response
 }

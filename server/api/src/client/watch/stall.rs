@@ -3,7 +3,6 @@
 //! This needs a task, because a connection doesn't poll the body of a stalled stream.
 
 use std::pin::Pin;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,13 +14,11 @@ use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use quorate_telemetry::throttle::Throttle;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::client::kv::large;
-use crate::memory::{Account, Memory};
+use crate::memory::Memory;
 use crate::status;
 
 const MAX_STALL: Duration = Duration::from_secs(10);
@@ -40,35 +37,16 @@ struct Monitored {
     _task: AbortOnDropHandle<()>,
 }
 
-/// The JSON gateway sends each response as one frame, so only its `json_connection` shows the client's progress.
-pub fn end_if_unread(
-    body: Body,
-    stalls: watch::Receiver<()>,
-    memory: Arc<Memory>,
-    json_connection: Option<Arc<Account>>,
-) -> Body {
+pub fn end_if_unread(body: Body, stalls: watch::Receiver<()>, memory: Arc<Memory>) -> Body {
     let shared = Arc::new(Mutex::new(Shared { body, polls: 0, is_sending: false }));
-    let _task = AbortOnDropHandle::new(tokio::spawn(monitor(shared.clone(), stalls, memory, json_connection)));
+    let _task = AbortOnDropHandle::new(tokio::spawn(monitor(shared.clone(), stalls, memory)));
     Body::new(Monitored { shared, _task })
 }
 
-async fn monitor(
-    shared: Arc<Mutex<Shared>>,
-    mut stalls: watch::Receiver<()>,
-    memory: Arc<Memory>,
-    json_connection: Option<Arc<Account>>,
-) {
-    let sent_bytes = || json_connection.as_ref().map(|account| account.sent_bytes.load(Relaxed));
+async fn monitor(shared: Arc<Mutex<Shared>>, mut stalls: watch::Receiver<()>, memory: Arc<Memory>) {
     while stalls.changed().await.is_ok() {
-        let (polls, started) = (shared.lock().polls, Instant::now());
-        // Over HTTP/2, the progress may be another stream's.
-        while shared.lock().polls == polls && started.elapsed() < large::MAX_STALL {
-            let before = sent_bytes();
-            tokio::time::sleep(MAX_STALL).await;
-            if sent_bytes() == before {
-                break;
-            }
-        }
+        let polls = shared.lock().polls;
+        tokio::time::sleep(MAX_STALL).await;
         let mut shared = shared.lock();
         if shared.is_sending && shared.polls == polls {
             let mut trailers = HeaderMap::new();
@@ -108,7 +86,7 @@ mod tests {
         let [mut idle, mut unread, mut slow] = [0, 9, 9].map(|frames| {
             let frames = stream::iter(0..frames).map(|_| Ok::<_, Status>(Frame::data(Bytes::new())));
             let body = Body::new(StreamBody::new(frames.chain(stream::pending())));
-            let mut body = end_if_unread(body, stalls.subscribe(), Arc::default(), None);
+            let mut body = end_if_unread(body, stalls.subscribe(), Arc::default());
             body.frame().now_or_never();
             body
         });
@@ -120,21 +98,5 @@ mod tests {
         }
         assert!(idle.frame().now_or_never().is_none());
         assert_eq!(unread.frame().await.unwrap().unwrap().into_trailers().unwrap()["grpc-status"], "14");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn json_stream_stays_while_its_connection_sends() {
-        let ([account], stalls) = (crate::memory::accounts_for_test([1]), watch::Sender::new(()));
-        let mut body =
-            end_if_unread(Body::new("x".to_owned()), stalls.subscribe(), account.memory.clone(), Some(account.clone()));
-        body.frame().await.unwrap().unwrap();
-        stalls.send_replace(());
-        for _ in 0..10 {
-            tokio::time::sleep(MAX_STALL / 2).await;
-            account.sent_bytes.fetch_add(1, Relaxed);
-        }
-        assert_eq!(account.memory.stalls(), 0);
-        tokio::time::sleep(3 * MAX_STALL).await;
-        assert_eq!(account.memory.stalls(), 1);
     }
 }
