@@ -143,12 +143,6 @@ impl Account {
         if fits && has_window { Ok(self.charge(Part::Requests, bytes)) } else { Err(self.refuse()) }
     }
 
-    /// Returns `None` unless the member stays far from refusing requests.
-    pub(super) fn try_charge_request(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
-        let charge = self.charge(Part::Requests, bytes);
-        (self.memory.accounts.bytes.get(Part::Requests) <= self.memory.budget().limit_bytes / 8).then_some(charge)
-    }
-
     /// Returns `None` if the member has many unsent responses, and this connection has used its allowance.
     pub(crate) fn try_charge_response(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
         let mut charge = self.charge(Part::Responses, bytes);

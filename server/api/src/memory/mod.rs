@@ -37,6 +37,8 @@ pub struct Budget {
 #[derive(Default)]
 pub struct Memory {
     pub(crate) requests: Pool,
+    /// Takes slow uploads out of `requests`. Nobody waits for it.
+    slow_requests: Pool,
     /// Nobody waits for this pool. So a queue of large lists doesn't delay a page or a single large value.
     pub(crate) buffered: Pool,
     /// For the responses that `buffered` has no room for.
@@ -95,9 +97,10 @@ impl Memory {
         Budget { bytes: self.budget_bytes.load(Relaxed), limit_bytes: self.limit_bytes.load(Relaxed) }
     }
 
-    fn pools(&self) -> [(&'static str, &Pool); 3] {
+    fn pools(&self) -> [(&'static str, &Pool); 4] {
         [
             ("large_requests", &self.requests),
+            ("slow_requests", &self.slow_requests),
             ("buffered_responses", &self.buffered),
             ("streamed_responses", &self.streamed),
         ]

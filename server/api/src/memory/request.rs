@@ -24,7 +24,7 @@ const LARGE_BYTES: usize = 64 << 10;
 const MEDIUM_BYTES: usize = 8 << 10;
 /// The decoded request and its proposal.
 const COPIES: usize = 2;
-/// A request that takes longer to arrive leaves the pool, if the member has memory to spare.
+/// A request that takes longer to arrive moves to the pool for slow requests, if that has room.
 const SLOW_UPLOAD: Duration = Duration::from_millis(250);
 /// While others wait for its memory, a large request must progress by this much in this time.
 const MIN_PROGRESS_BYTES: usize = 16 << 10;
@@ -119,10 +119,10 @@ impl<B, C> Gate<B, C> {
     fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         let (Some(stall), Some(admission)) = (&mut self.stall, &self.admission) else { return Poll::Pending };
         if self.slow.take_if(|slow| slow.poll_unpin(cx).is_ready()).is_some()
-            && let Some(charge) =
-                admission.account.try_charge_request(COPIES * self.admitted_bytes.min(admission.max_bytes))
+            && let Some(moved) =
+                admission.account.memory.slow_requests.try_reserve(self.admitted_bytes.min(admission.max_bytes))
         {
-            *admission.held.lock() = (Some(charge), None);
+            *admission.held.lock() = (None, Some(moved));
         }
         if self.received_bytes >= *self.paused_at.get_or_insert(self.received_bytes) + MIN_PROGRESS_BYTES {
             self.paused_at = Some(self.received_bytes);
@@ -203,13 +203,20 @@ mod tests {
             assert!(upload.frame().now_or_never().is_some());
             assert!(tokio::time::timeout(2 * SLOW_UPLOAD, upload.frame()).await.is_err());
         }
-        assert_eq!((account.memory.requests.usage().reserved_bytes, account.bytes.get(Part::Requests)), (0, 10 << 20));
+        let memory = &account.memory;
+        assert_eq!([&memory.requests, &memory.slow_requests].map(|pool| pool.usage().reserved_bytes), [0, 5 << 20]);
+        assert_eq!(account.bytes.get(Part::Requests), 0, "they must not cause refusals");
+        let mut more = [(); 8].map(|()| request(&account, Encoding::Json(Some(1 << 20)), b"{"));
+        for upload in &mut more {
+            assert!(tokio::time::timeout(2 * SLOW_UPLOAD, upload.collect()).await.is_err());
+        }
+        assert!(memory.slow_requests.usage().reserved_bytes <= memory.budget().bytes / 8);
     }
 
     #[tokio::test(start_paused = true)]
     async fn without_spare_memory_large_request_waits_until_stalled_one_fails() {
-        let [account, other] = account::for_test([1, 2]);
-        let _spare = other.try_charge_request(12 << 20).unwrap();
+        let [account] = account::for_test([1]);
+        account.memory.slow_requests.resize(0);
         for (encoding, data) in [
             (Encoding::Grpc, &[0, 0, 32, 0, 0][..]),
             (Encoding::Json(Some(2 << 20)), b"{"),
