@@ -1,6 +1,6 @@
 //! Memory that large requests or responses reserve, with a queue that is fair between users and connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ struct State {
     usage: Usage,
     /// What counts of [`Usage::reserved_bytes`]. An oversized reservation counts as a quarter of the pool.
     charged_bytes: usize,
-    oversized_reservations: usize,
+    /// The arrivals of the oversized reservations.
+    oversized: BTreeSet<u64>,
     /// Orders arrivals and grants.
     clock: u64,
     /// Has only those who hold or wait for a part of the pool.
@@ -169,11 +170,13 @@ impl State {
                 Some((order, *arrival, id, *address, waiter.bytes, waiter.max_charge))
             })
         });
-        // Oversized requests keep their order. Otherwise the largest might never fit.
-        let oversized =
-            firsts.clone().filter(|(.., bytes, max_charge)| bytes > max_charge).min().filter(|(.., bytes, _)| {
-                self.oversized_reservations == 0 || self.usage.reserved_bytes + bytes <= 2 * self.size_bytes
-            });
+        let oldest_holder = self.oversized.first();
+        let fits = |bytes| oldest_holder.is_none() || self.usage.reserved_bytes + bytes <= 2 * self.size_bytes;
+        // A huge request is overtaken only while it waits for earlier ones anyway. Otherwise it might never fit.
+        let oversized = firsts.clone().filter(|(_, arrival, .., bytes, max_charge)| {
+            bytes > max_charge && (fits(*bytes) || oldest_holder > Some(arrival))
+        });
+        let oversized = oversized.min().filter(|(.., bytes, _)| fits(*bytes));
         let ((held, ..), arrival, user, address, bytes, max_charge) =
             firsts.filter(|(.., bytes, max_charge)| bytes <= max_charge).chain(oversized).min()?;
         (held + self.charged_bytes < self.size_bytes)
@@ -194,8 +197,11 @@ impl State {
             let _ = grant.send(());
         }
         self.usage.reserved_bytes = self.usage.reserved_bytes - from + to;
-        self.oversized_reservations =
-            self.oversized_reservations - usize::from(from > released) + usize::from(to > charged);
+        if to > charged {
+            self.oversized.insert(ticket.arrival);
+        } else {
+            self.oversized.remove(&ticket.arrival);
+        }
         for total in [&mut self.charged_bytes, &mut user.bytes, &mut connection.bytes] {
             *total = *total - released + charged;
         }
@@ -314,13 +320,15 @@ mod tests {
     }
 
     #[test]
-    fn huge_response_is_not_overtaken_by_oversized_ones() {
+    fn huge_response_is_overtaken_only_while_it_waits_for_earlier_one() {
         let (memory, [one, two, three]) = (pool(100), [1, 2, 3].map(|host| client(host, 0)));
         let first = memory.reserve(&one, 30).now_or_never().unwrap();
         let mut huge = memory.reserve(&two, 500).boxed();
-        assert!((&mut huge).now_or_never().is_none() && memory.reserve(&three, 30).now_or_never().is_none());
-        assert!(memory.reserve(&three, 10).now_or_never().is_some());
+        assert!((&mut huge).now_or_never().is_none());
+        let later = memory.reserve(&three, 30).now_or_never().unwrap();
         drop(first);
+        assert!(memory.reserve(&one, 30).now_or_never().is_none() && memory.reserve(&one, 10).now_or_never().is_some());
+        drop(later);
         assert!(huge.now_or_never().is_some());
     }
 
@@ -345,7 +353,7 @@ mod tests {
         memory.resize(10);
         drop((first, second));
         let state = memory.0.lock();
-        assert_eq!((state.charged_bytes, state.oversized_reservations, state.users.len()), (0, 0, 0));
+        assert_eq!((state.charged_bytes, state.oversized.len(), state.users.len()), (0, 0, 0));
     }
 
     #[test]
