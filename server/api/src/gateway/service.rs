@@ -1,5 +1,7 @@
 //! Handlers for the paths below `/v3/`.
 
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
@@ -11,12 +13,12 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use http_body::Frame;
+use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::call::{Call, CallResponse, Deadline, ResponseBody};
 use super::json_body::JsonBody;
@@ -40,8 +42,6 @@ const COMMON_NAME_ERROR: &str =
 /// names and numbers add more.
 const JSON_GROWTH: usize = 2;
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
-/// hyper discards this much of an unread body.
-const SHORT_BODY_BYTES: usize = 8 << 10;
 
 /// Handle to the JSON gateway. Cheap to clone.
 #[derive(Clone)]
@@ -93,7 +93,7 @@ impl Gateway {
         let method = &route.method;
         let rpc = remote.account.as_ref().map(|account| account.charge_rpc(method.is_server_streaming()));
         let admission = remote.account.clone().filter(|_| !method.is_client_streaming()).map(|account| {
-            let length = content_length(headers);
+            let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
             let client = self.0.services.lazy_client(metadata.as_ref(), &request.extensions);
             Admission::new(account, route.grpc_path.path(), Encoding::Json(length), self.object_limit_bytes(), client)
         });
@@ -138,28 +138,22 @@ async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
         return web_socket::accept(gateway, request);
     }
     let (parts, body) = request.into_parts();
-    let chunks = body.into_data_stream().map(|chunk| chunk.map_err(tower::BoxError::from));
+    let (length, read_bytes) = (body.size_hint().exact(), Arc::new(AtomicU64::new(0)));
+    let counter = read_bytes.clone();
+    let chunks = body.into_data_stream().err_into::<tower::BoxError>().inspect_ok(move |chunk| {
+        counter.fetch_add(chunk.len() as u64, Relaxed);
+    });
     match gateway.call(&parts.method, &parts, &parts.headers, Box::pin(chunks)).await {
         Ok(response) => respond(response, parts.version).await,
         Err(status) => {
             let mut response = responses::error_response(&status);
-            if may_close_connection(&parts, &status) {
+            // After an unread body, hyper may close the connection without telling the client.
+            if parts.version == http::Version::HTTP_11 && length != Some(read_bytes.load(Relaxed)) {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             response
         }
     }
-}
-
-/// These errors can precede the end of the body. hyper then closes the connection without telling the client.
-fn may_close_connection(request: &Parts, error: &Status) -> bool {
-    request.version == http::Version::HTTP_11
-        && matches!(error.code(), Code::DeadlineExceeded | Code::ResourceExhausted | Code::Unavailable)
-        && content_length(&request.headers).is_none_or(|bytes| bytes > SHORT_BODY_BYTES)
-}
-
-fn content_length(headers: &HeaderMap) -> Option<usize> {
-    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 async fn respond(response: CallResponse, version: http::Version) -> Response {
