@@ -89,18 +89,17 @@ impl Member {
         limits: Limits,
         hook: Hook,
     ) -> Self {
-        let (long_reads, short_reads, state_reads) = (ReadLimiter::long(), ReadLimiter::short(), ReadLimiter::state());
         let diverts = watch::Sender::new(false);
         Self(Arc::new(Inner {
             raft,
             store,
             authenticator,
             limits,
-            long_reads,
-            short_reads,
-            state_reads,
-            streamed_reads: ReadLimiter::streamed(),
-            page_reads: ReadLimiter::streamed(),
+            long_reads: ReadLimiter::long(limits.memory),
+            short_reads: ReadLimiter::short(limits.memory),
+            state_reads: ReadLimiter::state(),
+            streamed_reads: ReadLimiter::streamed(limits.memory),
+            page_reads: ReadLimiter::streamed(limits.memory),
             estimates: ReadLimiter::state(),
             memory: Memory::new(limits.memory),
             hook,

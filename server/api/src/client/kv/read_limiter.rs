@@ -9,6 +9,8 @@ use quorate_machine::threads;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use crate::memory::Budget;
+
 /// Concurrent long reads per CPU. Hundreds of them would starve the threads that handle Raft heartbeats, and trigger an
 /// election.
 const PERMITS_PER_CPU: usize = 8;
@@ -16,9 +18,16 @@ const MAX_LONG_READS: usize = 128;
 /// Enough to keep a disk's queue full.
 const MAX_SHORT_READS: usize = 64;
 const MAX_STATE_READS: usize = 16;
+/// The allocators keep about 2 MiB for each thread that has read many rows, and tokio uses idle threads in turn.
+const BUDGET_BYTES_PER_THREAD: usize = 16 << 20;
+const MIN_READS: usize = 4;
 
-fn long_permits() -> usize {
-    MAX_LONG_READS.min(PERMITS_PER_CPU * thread::available_parallelism().map_or(1, usize::from))
+fn permits(wanted: usize, budget: Budget) -> usize {
+    wanted.min(budget.bytes / BUDGET_BYTES_PER_THREAD).max(MIN_READS)
+}
+
+fn long_permits(budget: Budget) -> usize {
+    permits(MAX_LONG_READS.min(PERMITS_PER_CPU * thread::available_parallelism().map_or(1, usize::from)), budget)
 }
 
 /// Permits for reads, granted in order of arrival.
@@ -27,18 +36,18 @@ pub struct ReadLimiter(Arc<Semaphore>);
 
 impl ReadLimiter {
     /// For reads of many keys.
-    pub fn long() -> Self {
-        Self(Arc::new(Semaphore::new(long_permits())))
+    pub fn long(budget: Budget) -> Self {
+        Self(Arc::new(Semaphore::new(long_permits(budget))))
     }
 
     /// For each of the two passes of streamed reads.
-    pub fn streamed() -> Self {
-        Self(Arc::new(Semaphore::new(long_permits() / 4)))
+    pub fn streamed(budget: Budget) -> Self {
+        Self(Arc::new(Semaphore::new((long_permits(budget) / 4).max(2))))
     }
 
     /// For reads of a few keys.
-    pub fn short() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_SHORT_READS)))
+    pub fn short(budget: Budget) -> Self {
+        Self(Arc::new(Semaphore::new(permits(MAX_SHORT_READS, budget))))
     }
 
     /// For reads that wait only for the store's lock. Lease renewals and writes must not queue behind disk reads.

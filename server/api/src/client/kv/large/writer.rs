@@ -135,7 +135,7 @@ impl Writer {
 impl Recipient {
     pub fn for_test() -> Self {
         let memory = Memory::new(crate::memory::Budget { bytes: 800, limit_bytes: 800 });
-        Self { client: Client::default(), memory, account: None, page_reads: ReadLimiter::long(), _permit: None }
+        Self { client: Client::default(), memory, account: None, page_reads: ReadLimiter::state(), _permit: None }
     }
 }
 
