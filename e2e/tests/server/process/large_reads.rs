@@ -97,10 +97,11 @@ async fn concurrent_lists_complete_within_budget() {
         }
     };
     join_all((0..30).map(|at| list(["Range", "Txn"][at % 2]))).await;
-    // These exhaust the first pool, so their chunks shrink.
+    let growth = || ResourceUsage::from_pid(pid).unwrap().peak_rss_bytes - before;
+    assert!(growth() < BUDGET_BYTES / 2, "{} MiB", growth() >> 20);
+    // These also fill the block cache and the first pool, which have an eighth each. So their chunks shrink.
     join_all((0..10).map(|_| list("RangeStream"))).await;
-    let growth = ResourceUsage::from_pid(pid).unwrap().peak_rss_bytes - before;
-    assert!(growth < BUDGET_BYTES / 2, "{} MiB", growth >> 20);
+    assert!(growth() < BUDGET_BYTES * 3 / 4, "{} MiB", growth() >> 20);
 }
 
 #[tokio::test]
