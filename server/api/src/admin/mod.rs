@@ -139,13 +139,16 @@ pub fn serve(
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
     let version = request.version();
-    let request = match version {
-        Version::HTTP_2 => request.map(|body| axum::body::Body::new(drain::DrainOnDrop::new(body))),
-        // For HTTP/1.1, hyper itself reads the rest of the body or closes the connection.
-        _ => request.map(axum::body::Body::new),
-    };
+    let drains = drain::can_drain(&request);
+    let request = request.map(|body| {
+        if drains { axum::body::Body::new(drain::DrainOnDrop::new(body)) } else { axum::body::Body::new(body) }
+    });
     Box::pin(async move {
         let mut response = router.oneshot(request).await?;
+        // An error can precede the end of the body. hyper then closes the connection without telling the client.
+        if !drains && response.status() >= StatusCode::BAD_REQUEST {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
         // For HTTP/1.1, hyper adds the date.
         if version == Version::HTTP_2
             && let Some(date) = http_date()

@@ -1,7 +1,5 @@
 //! Handlers for the paths below `/v3/`.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
@@ -12,8 +10,8 @@ use axum::routing::{any, get};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use http_body::{Body as _, Frame};
+use http::{HeaderMap, Method, StatusCode, header};
+use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -138,21 +136,10 @@ async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
         return web_socket::accept(gateway, request);
     }
     let (parts, body) = request.into_parts();
-    let (length, read_bytes) = (body.size_hint().exact(), Arc::new(AtomicU64::new(0)));
-    let counter = read_bytes.clone();
-    let chunks = body.into_data_stream().err_into::<tower::BoxError>().inspect_ok(move |chunk| {
-        counter.fetch_add(chunk.len() as u64, Relaxed);
-    });
+    let chunks = body.into_data_stream().map(|chunk| chunk.map_err(tower::BoxError::from));
     match gateway.call(&parts.method, &parts, &parts.headers, Box::pin(chunks)).await {
         Ok(response) => respond(response, parts.version).await,
-        Err(status) => {
-            let mut response = responses::error_response(&status);
-            // After an unread body, hyper may close the connection without telling the client.
-            if parts.version == http::Version::HTTP_11 && length != Some(read_bytes.load(Relaxed)) {
-                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-            }
-            response
-        }
+        Err(status) => responses::error_response(&status),
     }
 }
 

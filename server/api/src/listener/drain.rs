@@ -1,18 +1,25 @@
 //! Drains request bodies that the handler didn't read to the end.
 //!
 //! If such a body is dropped, HTTP/2 resets the stream, and clients such as curl then lose the response that was
-//! already sent. The rest of the body is therefore read and discarded, within limits.
+//! already sent. HTTP/1.1 closes the connection. The rest of the body is therefore read and discarded, within limits.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use http::{Request, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
 const MAX_DRAIN_BYTES: usize = 256 << 10;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An HTTP/1.1 connection survives only if all of the body is drained. After `Expect`, the client may never send it.
+pub fn can_drain(request: &Request<impl Body>) -> bool {
+    let is_short = request.body().size_hint().upper().is_some_and(|bytes| bytes <= MAX_DRAIN_BYTES as u64);
+    request.version() == Version::HTTP_2 || is_short && !request.headers().contains_key(header::EXPECT)
+}
 
 /// Body of a request. If it is dropped before its end, the rest is read in the background.
 pub struct DrainOnDrop<B: Body<Data = Bytes> + Send + Unpin + 'static>(Option<B>);

@@ -523,4 +523,27 @@ mod tests {
             connection.await.unwrap().unwrap();
         }
     }
+
+    #[tokio::test]
+    async fn early_http1_error_keeps_connection_or_announces_close() {
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, mut listeners) = listen_in(dir.path()).await;
+        let service = |request, _: &Totals| crate::admin::serve(axum::Router::new(), request);
+        tokio::spawn(listeners.remove(0).serve(
+            service,
+            Arc::new(Semaphore::new(8)),
+            Arc::default,
+            CancellationToken::new(),
+        ));
+        let mut stream = UnixStream::connect(&socket).await.unwrap();
+        for (earlier_body, length, closes) in [("", 2, false), ("{}", 1 << 20, true)] {
+            let request = format!("{earlier_body}POST / HTTP/1.1\r\nHost: m\r\nContent-Length: {length}\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap().into());
+            }
+            assert!(head.starts_with("HTTP/1.1 404") && head.contains("Connection: close") == closes, "{head}");
+        }
+    }
 }
