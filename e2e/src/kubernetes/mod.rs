@@ -21,6 +21,7 @@ pub mod node;
 pub mod openshift;
 pub mod operator_env;
 pub mod sandbox;
+pub mod stateful_set;
 
 pub use api_server::{ApiServer, Watch};
 pub use datastore::Datastore;

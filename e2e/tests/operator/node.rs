@@ -7,7 +7,7 @@ use std::time::Duration;
 use hyper::Method;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::kubernetes::api::is_true;
-use quorate_e2e::kubernetes::{Datastore, Image, Kubernetes};
+use quorate_e2e::kubernetes::{Datastore, Image, Kubernetes, stateful_set};
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
@@ -70,55 +70,6 @@ spec:
     readinessProbe: {{httpGet: {{path: /readyz, port: 2379}}, periodSeconds: 1}}
     volumeMounts: [{{name: data, mountPath: /var/lib/etcd}}]
   volumes: [{{name: data, persistentVolumeClaim: {{claimName: data}}}}]
-"#
-    )
-}
-
-/// Returns three members that find each other through the DNS names of a StatefulSet.
-fn members() -> String {
-    let image = Image::server(Flavour::under_test()).name();
-    let list: Vec<_> = (0..3).map(|at| format!("trio-{at}=http://trio-{at}.trio:2380")).collect();
-    let list = list.join(",");
-    format!(
-        r#"
-apiVersion: v1
-kind: Service
-metadata: {{name: trio}}
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: {{app: trio}}
----
-apiVersion: apps/v1
-kind: StatefulSet
-metadata: {{name: trio}}
-spec:
-  serviceName: trio
-  replicas: 3
-  podManagementPolicy: Parallel
-  selector: {{matchLabels: {{app: trio}}}}
-  template:
-    metadata: {{labels: {{app: trio}}}}
-    spec:
-      securityContext: {{fsGroup: 65532}}
-      containers:
-      - name: etcd
-        image: {image}
-        imagePullPolicy: Never
-        env: [{{name: NAME, valueFrom: {{fieldRef: {{fieldPath: metadata.name}}}}}}]
-        command:
-        - etcd
-        - --name=$(NAME)
-        - --listen-client-urls=http://0.0.0.0:2379
-        - --listen-peer-urls=http://0.0.0.0:2380
-        - --advertise-client-urls=http://$(NAME).trio:2379
-        - --initial-advertise-peer-urls=http://$(NAME).trio:2380
-        - --initial-cluster={list}
-        readinessProbe: {{httpGet: {{path: /readyz, port: 2379}}, periodSeconds: 1}}
-        volumeMounts: [{{name: data, mountPath: /var/lib/etcd}}]
-  volumeClaimTemplates:
-  - metadata: {{name: data}}
-    spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 1Gi}}}}}}
 "#
     )
 }
@@ -206,7 +157,7 @@ async fn check_pvc_lifecycle(kubernetes: &Kubernetes) {
 }
 
 async fn members_find_each_other(kubernetes: &Kubernetes) {
-    kubernetes.apply(&members()).await.unwrap();
+    kubernetes.apply(&stateful_set::manifest("trio", Flavour::under_test(), 3, None)).await.unwrap();
     let mut nodes = BTreeSet::new();
     for at in 0..3 {
         let pod = wait_ready(kubernetes, &format!("trio-{at}")).await;

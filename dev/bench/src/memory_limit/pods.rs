@@ -11,7 +11,7 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
 use quorate_e2e::kubernetes::api::is_true;
-use quorate_e2e::kubernetes::{Image, Kubernetes, NetnsRuntime};
+use quorate_e2e::kubernetes::{Image, Kubernetes, NetnsRuntime, stateful_set};
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 use tokio::time::sleep;
@@ -39,7 +39,7 @@ struct Member {
 impl Pods {
     pub async fn start(flavour: Flavour, replicas: usize, limit_mib: usize) -> Result<Pods, Error> {
         let kubernetes = Kubernetes::builder().image(Image::server(flavour)).start().await?;
-        kubernetes.apply(&manifest(flavour, replicas, limit_mib)).await?;
+        kubernetes.apply(&stateful_set::manifest("store", flavour, replicas, Some(limit_mib))).await?;
         let inside = kubernetes.netns_runtime()?;
         let mut members = Vec::new();
         for at in 0..replicas {
@@ -141,53 +141,4 @@ fn termination<'a>(container: &'a Value, restarts: &Value) -> Option<&'a Value> 
         return None;
     }
     container["state"].get("terminated").or(container["lastState"].get("terminated"))
-}
-
-fn manifest(flavour: Flavour, replicas: usize, limit_mib: usize) -> String {
-    let image = Image::server(flavour).name();
-    let peers: Vec<_> = (0..replicas).map(|at| format!("store-{at}=http://store-{at}.store:2380")).collect();
-    let peers = peers.join(",");
-    format!(
-        r#"
-apiVersion: v1
-kind: Service
-metadata: {{name: store}}
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: {{app: store}}
----
-apiVersion: apps/v1
-kind: StatefulSet
-metadata: {{name: store}}
-spec:
-  serviceName: store
-  replicas: {replicas}
-  podManagementPolicy: Parallel
-  selector: {{matchLabels: {{app: store}}}}
-  template:
-    metadata: {{labels: {{app: store}}}}
-    spec:
-      securityContext: {{fsGroup: 65532}}
-      containers:
-      - name: etcd
-        image: {image}
-        imagePullPolicy: Never
-        resources: {{limits: {{memory: {limit_mib}Mi}}}}
-        env: [{{name: NAME, valueFrom: {{fieldRef: {{fieldPath: metadata.name}}}}}}]
-        command:
-        - etcd
-        - --name=$(NAME)
-        - --listen-client-urls=http://0.0.0.0:2379
-        - --listen-peer-urls=http://0.0.0.0:2380
-        - --advertise-client-urls=http://$(NAME).store:2379
-        - --initial-advertise-peer-urls=http://$(NAME).store:2380
-        - --initial-cluster={peers}
-        readinessProbe: {{httpGet: {{path: /readyz, port: 2379}}, periodSeconds: 1}}
-        volumeMounts: [{{name: data, mountPath: /var/lib/etcd}}]
-  volumeClaimTemplates:
-  - metadata: {{name: data}}
-    spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 8Gi}}}}}}
-"#
-    )
 }

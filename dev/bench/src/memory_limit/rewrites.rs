@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::try_join_all;
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -48,7 +49,7 @@ async fn list_as_json(pods: &Pods) -> Result<(), Error> {
     let reader = pods.kubernetes.netns_runtime()?;
     let client: Client<HttpConnector, Full<Bytes>> = Client::builder(TokioExecutor::new()).build(HttpConnector::new());
     for first in (0..KEYS).step_by(PAGE_KEYS) {
-        let range = json!({"key": base64_key(first), "range_end": base64_key(first + PAGE_KEYS)}).to_string();
+        let range = json!({"key": BASE64_STANDARD.encode(key(first)), "range_end": BASE64_STANDARD.encode(key(first + PAGE_KEYS))}).to_string();
         let request = raw::post(&pods.endpoint(0), "v3/kv/range", raw::JSON, Full::new(Bytes::from(range)))?;
         reader.run(raw::discard(client.request(request), PAGE_KEYS * VALUE_BYTES, false)).await??;
     }
@@ -57,11 +58,4 @@ async fn list_as_json(pods: &Pods) -> Result<(), Error> {
 
 fn key(number: usize) -> String {
     format!("k{number:05}")
-}
-
-/// A key has six bytes, which make eight digits without padding.
-fn base64_key(number: usize) -> String {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let bits = key(number).bytes().fold(0_usize, |bits, byte| (bits << 8) | usize::from(byte));
-    (0..8_usize).rev().map(|digit| char::from(DIGITS[(bits >> (6 * digit)) & 63])).collect()
 }
