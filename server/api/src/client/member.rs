@@ -241,10 +241,9 @@ impl Member {
         credentials: &Credentials,
         authorize: impl FnOnce(&Caller, &AuthStore) -> Result<(), AuthError>,
     ) -> Result<(), Status> {
-        if permit.confirm(self).is_ok() {
-            return Ok(());
-        }
-        Box::pin(self.authorize(credentials, authorize)).await.map(drop)
+        let Err(outdated) = permit.confirm(self) else { return Ok(()) };
+        // etcd's error makes its clients log in again, and retry.
+        Box::pin(self.authorize(credentials, authorize)).await.map(drop).map_err(|_| outdated)
     }
 
     /// Like [`Member::read_store`], for an authenticated caller whose permissions `read` checks.
