@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use etcd_client::{Client, Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp, WatchOptions};
 use futures::{StreamExt, stream};
 use quorate_e2e::{Error, member};
-use tokio::time::MissedTickBehavior;
 
 use crate::driver::fill;
 
@@ -45,8 +44,8 @@ impl Churn {
 
     /// Counts failed requests and goes on, as Kubernetes does.
     pub async fn run(&self, rate: u16, compaction_interval: Duration) -> Infallible {
+        // Late writes are made up for. Memory follows the rate, so a changing rate would look like growth.
         let mut ticks = tokio::time::interval(Duration::from_secs(1) / u32::from(rate));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let numbers = stream::poll_fn(|cx| ticks.poll_tick(cx).map(Some)).enumerate();
         let writes = numbers.for_each_concurrent(MAX_WRITES_IN_FLIGHT, |(number, _)| async move {
             self.count(self.write(number).await)
