@@ -49,7 +49,8 @@ async fn list_as_json(pods: &Pods) -> Result<(), Error> {
     let reader = pods.kubernetes.netns_runtime()?;
     let client: Client<HttpConnector, Full<Bytes>> = Client::builder(TokioExecutor::new()).build(HttpConnector::new());
     for first in (0..KEYS).step_by(PAGE_KEYS) {
-        let range = json!({"key": BASE64_STANDARD.encode(key(first)), "range_end": BASE64_STANDARD.encode(key(first + PAGE_KEYS))}).to_string();
+        let [start, end] = [first, first + PAGE_KEYS].map(|number| BASE64_STANDARD.encode(key(number)));
+        let range = json!({"key": start, "range_end": end}).to_string();
         let request = raw::post(&pods.endpoint(0), "v3/kv/range", raw::JSON, Full::new(Bytes::from(range)))?;
         reader.run(raw::discard(client.request(request), PAGE_KEYS * VALUE_BYTES, false)).await??;
     }
