@@ -371,7 +371,7 @@ impl Server {
         let address = remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
         let (stream_window, connection_window) = match &account {
             Some(account) => {
-                stream = Box::new(short_reads::ShortReads(stream));
+                stream = Box::new(short_reads::ShortReads { stream });
                 (account.stream_window_bytes as u32, account.connection_window_bytes as u32)
             }
             None => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
