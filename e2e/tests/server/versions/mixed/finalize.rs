@@ -47,6 +47,8 @@ async fn finalize_is_refused_until_keys_leases_users_and_roles_agree() {
     for flavour in [Flavour::Upstream, Flavour::Quorate] {
         mixed.kill(VOTER);
         mixed.swap(VOTER, flavour).await;
+        // A swap purges the log. A learner that lagged would then get a snapshot, and exit because it differs.
+        mixed.cluster.member(LEARNER).ready().await.unwrap();
     }
 
     let mut client = mixed.client(VOTER).await;
