@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
 use super::simulated::{is_simulated, simulate_latency};
@@ -18,9 +19,45 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 
 /// Runs the slow part of a `Drop`, such as deleting files, without blocking a runtime thread.
 pub fn clean_up(work: impl FnOnce() + Send + 'static) {
-    match tokio::runtime::Handle::try_current() {
+    match Handle::try_current() {
         Ok(_) => drop(spawn_blocking(work)),
         Err(_) => work(),
+    }
+}
+
+/// Threads for one kind of work, started on demand.
+///
+/// The allocators keep memory for each thread that has allocated much. A semaphore doesn't bound the number of those,
+/// because tokio uses all its idle threads in turn.
+pub struct BlockingPool(Option<Runtime>);
+
+impl BlockingPool {
+    pub fn new(max_threads: usize) -> Self {
+        // Without an I/O driver, it can't fail.
+        let build = || Builder::new_current_thread().max_blocking_threads(max_threads).build().ok();
+        Self(if is_simulated() { None } else { build() })
+    }
+
+    pub fn spawn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+        Task(self.spawn_boxed(Box::new(|| Box::new(work()))), PhantomData)
+    }
+
+    fn spawn_boxed(&self, work: Box<dyn FnOnce() -> Output + Send>) -> JoinHandle<Output> {
+        let Some(pool) = &self.0 else { return spawn_boxed(work) };
+        let caller = Handle::current();
+        pool.spawn_blocking(move || {
+            // The pool's runtime would never poll a task that the work spawns.
+            let _context = caller.enter();
+            work()
+        })
+    }
+}
+
+impl Drop for BlockingPool {
+    fn drop(&mut self) {
+        if let Some(pool) = self.0.take() {
+            pool.shutdown_background();
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs blocking I/O and long work off the async runtime, so that it doesn't delay clients and peers.
 //!
-//! - [`spawn_blocking`] runs one closure.
+//! - [`spawn_blocking`] runs one closure, and a [`BlockingPool`] does so on its own threads.
 //! - [`feed()`] drains a blocking iterator into a channel.
 //! - [`DedicatedThread`] owns a value and runs closures on it.
 //! - [`Worker`] runs a job in steps, with pauses in between.
@@ -17,7 +17,7 @@ mod send_and_sync;
 mod simulated;
 mod worker;
 
-pub use blocking::{Task, clean_up, spawn_blocking};
+pub use blocking::{BlockingPool, Task, clean_up, spawn_blocking};
 pub use checks::{RuntimeChecks, debug_assert_may_block, mark_runtime_threads};
 pub use dedicated::DedicatedThread;
 pub use feed::feed;
