@@ -17,7 +17,7 @@ use quorate_wal::{EntryKind, Wal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::apply::encode_change;
+use crate::apply::{Summary, V2_KEYS, encode_change};
 use crate::compare::{self, Digests};
 use crate::driver::{Command, Proposal, Reply, Report};
 use crate::rafthttp::Transport;
@@ -32,6 +32,7 @@ pub struct MixedEngine {
     pub report: watch::Receiver<Report>,
     pub state: watch::Receiver<TakeoverState>,
     pub comparison: watch::Receiver<Option<Comparison>>,
+    pub summary: watch::Receiver<Summary>,
     pub digests: Digests,
     pub transport: Transport,
     pub store: Store,
@@ -196,6 +197,16 @@ impl Engine for MixedEngine {
             members,
             comparison: *self.comparison.borrow(),
         }
+    }
+
+    fn takeover_warnings(&self) -> Vec<String> {
+        let summary = self.summary.borrow();
+        let mislisted = summary.mislisted.iter().map(|id| {
+            format!(
+                "etcd lists member {id:x} with the wrong role since a `member update`, so remove it and add it again"
+            )
+        });
+        mislisted.chain(summary.has_v2_keys.then(|| V2_KEYS.to_owned())).collect()
     }
 
     async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error> {

@@ -5,6 +5,7 @@
 //! - [`engine`]: the interface through which the rest of the server uses that task.
 //! - [`rafthttp`], [`message`]: etcd's peer protocol.
 //! - [`apply`]: gives each entry the effect that it has in etcd. [`validate`] rejects those that crash etcd.
+//! - [`version`]: decides which release's rules apply.
 //! - [`compare`]: compares this member's data with its peers'.
 
 mod apply;
@@ -13,6 +14,7 @@ mod driver;
 mod engine;
 mod rafthttp;
 mod validate;
+mod version;
 
 use axum::Router;
 use futures::future::LocalBoxFuture;

@@ -54,9 +54,11 @@ impl Leader {
 
 impl Raft {
     /// Stops accepting proposals, and tells `target` to campaign once it has the whole log. Gives up after an election
-    /// timeout.
+    /// timeout. A follower asks its leader to do so.
     pub fn transfer_leadership(&mut self, target: u64) {
-        if target != self.settings.id
+        if !self.is_leader() {
+            self.forward(Message { from: target, ..self.message(Kind::TransferLeader, 0) });
+        } else if target != self.settings.id
             && self.voters().contains(&target)
             && let Role::Leader(leader) = &mut self.role
             && leader.transfer.as_ref().is_none_or(|transfer| transfer.target != target)

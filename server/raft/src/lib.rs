@@ -137,8 +137,8 @@ impl Raft {
     /// Handles any message except `Prop`, whose entries go to [`propose`](Self::propose).
     pub fn step(&mut self, message: Message) {
         match message.kind() {
-            // A member that doesn't lead drops it. The sender retries when it learns of the new leader.
-            Kind::ReadIndex => self.queue_read(message),
+            Kind::ReadIndex if self.is_leader() => self.queue_read(message),
+            Kind::ReadIndex => self.forward(message),
             Kind::Local | Kind::Prop => {}
             Kind::Vote | Kind::PreVote => self.on_vote_request(&message),
             // Its term is the one that this member would start.
@@ -230,6 +230,13 @@ impl Raft {
 
     fn message(&self, kind: Kind, to: u64) -> Message {
         Message { kind: kind.into(), to, from: self.settings.id, term: self.term, ..Message::default() }
+    }
+
+    /// Drops the request if no leader is known, or if it is from that leader.
+    fn forward(&mut self, request: Message) {
+        if ![0, request.from].contains(&self.leader()) {
+            self.actions.push(Action::Send(Message { to: self.leader(), ..request }));
+        }
     }
 
     fn send_to_leader(&mut self, request: Kind, kind: EntryKind, data: Bytes) {

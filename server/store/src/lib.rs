@@ -6,7 +6,7 @@
 //! - [`Writer`] writes: [`apply`] changes the index in [`kv`], writes one batch to the [`backend`], and publishes
 //!   events to [`watch`].
 //! - [`Store`] reads: [`kv`] finds the rows in the index, and the [`backend`] returns them.
-//! - [`lease`], [`auth`], [`alarm`], [`cluster`], [`policy`]: the state besides keys.
+//! - [`lease`], [`auth`], [`alarm`], [`cluster`], [`policy`], [`mixed`]: the state besides keys.
 //! - [`snapshot`]: checkpoints, import and export. [`integrity`]: detects corruption. [`repair`]: corrects flipped bits offline.
 //!
 //! This crate is internal to Quorate's binaries.
@@ -23,6 +23,7 @@ mod integrity;
 pub mod kv;
 pub mod lease;
 mod memory;
+mod mixed;
 mod observer;
 mod open;
 pub mod operation;
@@ -48,6 +49,7 @@ pub use kv::read::size::ReadSize;
 pub use kv::read::streamed::{MAX_MESSAGE_BYTES, PAGE_BYTES, StoredPairs, Streamed, page_len};
 pub use lease::{LeaseKeys, LeaseView};
 pub use memory::log_large_index;
+pub use mixed::MixedRow;
 pub use observer::{Observer, OpCounts};
 pub use options::Options;
 pub use size::Size;

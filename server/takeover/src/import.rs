@@ -137,6 +137,7 @@ impl Import {
         if !cluster.members.is_empty() {
             store.set_membership(&cluster.to_membership());
         }
+        store.set_mixed_rows(source.mixed_state().unwrap_or_default().take_rows());
         Ok(store.finish().map(drop)?)
     }
 }

@@ -5,6 +5,7 @@
 //! - [`revert()`]: converts it back, for `etcdutl takeover revert`.
 //! - [`commit`]: swaps the old files for the new ones, and resumes after a crash.
 //! - [`snapshot`]: converts the Raft snapshots that the running members of a mixed cluster exchange.
+//! - [`MixedState`]: what such a member keeps only for etcd.
 //!
 //! Members stop at different points of the Raft log, and each is converted alone. So a conversion keeps the term, the
 //! vote and the position of every entry, committed or not, and appends none. To Raft, it is a restart.
@@ -18,6 +19,7 @@ mod files;
 mod import;
 mod layout;
 mod legacy;
+mod mixed_state;
 mod revert;
 mod segment;
 pub mod snapshot;
@@ -29,5 +31,6 @@ pub use commit::write_marker;
 pub use error::Error;
 pub use import::{Import, ImportOptions};
 pub use layout::Layout;
+pub use mixed_state::{FINALIZE_INTENT, MixedState};
 pub use revert::{RevertOutcome, revert};
 pub use space::Space;

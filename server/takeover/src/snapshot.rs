@@ -5,8 +5,9 @@ use std::path::Path;
 use quorate_format::position::Position;
 use quorate_member::takeover::EtcdVersion;
 use quorate_proto::raftpb;
-use quorate_store::{self as store, Bucket, ExportMeta, POLICY_KEY, PreparedSnapshot, Store};
+use quorate_store::{self as store, Bucket, ExportMeta, ExportView, POLICY_KEY, PreparedSnapshot, Store};
 
+use crate::MixedState;
 use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::{self, Database, DatabaseWriter};
 use crate::etcd::{Cluster, Mismatches, Release, snap};
@@ -14,11 +15,6 @@ use crate::files::{self, Files};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error(
-        "it has keys of the v2 API, which Quorate doesn't serve: {example:?} ({count} in all). Delete them through an \
-         etcd member, then start this member again"
-    )]
-    V2Keys { count: usize, example: String },
     #[error(
         "its member list and its Raft configuration disagree on member {0:x}. Run `etcdctl member remove {0:x}`, \
          then start this member again"
@@ -39,9 +35,13 @@ pub enum Error {
 }
 
 impl Error {
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_out_of_space())
+    }
+
     /// Returns whether the cluster's later snapshots would fail in the same way.
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Self::V2Keys { .. } | Self::MembersDiffer(_) | Self::Store(store::Error::DivergedHistory))
+        matches!(self, Self::MembersDiffer(_) | Self::Store(store::Error::DivergedHistory))
     }
 }
 
@@ -53,9 +53,21 @@ pub fn export(
     receiver: Option<EtcdVersion>,
     is_cancelled: impl Fn() -> bool,
 ) -> Result<raftpb::Snapshot, Error> {
+    store.with_export_view(|view| export_view(view, path, receiver, is_cancelled))
+}
+
+fn export_view(
+    view: &ExportView<'_>,
+    path: &Path,
+    receiver: Option<EtcdVersion>,
+    is_cancelled: impl Fn() -> bool,
+) -> Result<raftpb::Snapshot, Error> {
+    let state = MixedState::load(view)?;
     let (mut database, mut release) = (DatabaseWriter::create(Files::REAL, path)?, None);
-    let exported = store.export(
-        |exported| exported_cluster(exported).as_ref().map(database::member_rows).unwrap_or_default(),
+    let exported = view.export(
+        |exported| {
+            exported_cluster(exported).map(|cluster| database::member_rows(&cluster, &state)).unwrap_or_default()
+        },
         |bucket, key, value| {
             match (bucket, key) {
                 _ if is_cancelled() => return Err(Error::Cancelled),
@@ -74,7 +86,7 @@ pub fn export(
         },
     )?;
     database.finish()?;
-    Ok(snap::to_raft(exported.applied, &exported_cluster(&exported).ok_or(Error::NoMembers)?, release))
+    Ok(snap::to_raft(exported.applied, &exported_cluster(&exported).ok_or(Error::NoMembers)?, &state, release))
 }
 
 fn exported_cluster(ExportMeta { applied: _, membership, attributes, removed }: &ExportMeta) -> Option<Cluster> {
@@ -90,6 +102,7 @@ fn exported_cluster(ExportMeta { applied: _, membership, attributes, removed }: 
 pub struct Received {
     position: Position,
     cluster: Cluster,
+    state: MixedState,
     database: Database,
 }
 
@@ -103,12 +116,19 @@ impl Received {
         if applied > position.index {
             return Err(Error::DatabaseAhead { index: position.index, applied });
         }
-        let cluster = if sender.release() < Release::V3_6 { v2_cluster(snapshot)? } else { database.cluster()? };
+        let (listed, v2) = match sender.release() < Release::V3_6 {
+            true => snap::parse_v2_store(snapshot.data()).ok_or(Error::NoMembers)?,
+            false => (database.cluster()?, Default::default()),
+        };
         let raftpb::ConfState { voters, learners, .. } = metadata.conf_state.ok_or(Error::NoMembers)?;
-        if let Some(id) = Mismatches::between(&cluster, &cluster.with_configuration(&voters, &learners)).known.first() {
+        let cluster = listed.with_configuration(&voters, &learners);
+        let mislisted = Mismatches::between(&listed, &cluster).known;
+        if let Some(id) =
+            mislisted.iter().find(|id| listed.members.contains_key(id) != cluster.members.contains_key(id))
+        {
             return Err(Error::MembersDiffer(*id));
         }
-        Ok(Self { position, cluster, database })
+        Ok(Self { position, cluster, state: MixedState { v2, mislisted, is_finalizing: false }, database })
     }
 
     /// Builds the replacement for `store` in the new directory `dir`.
@@ -119,7 +139,7 @@ impl Received {
         dir: &Path,
         is_cancelled: impl Fn() -> bool,
     ) -> Result<PreparedSnapshot, Error> {
-        let Self { position, cluster, database } = self;
+        let Self { position, cluster, mut state, database } = self;
         let mut import = store::import(dir, options)?;
         for bucket in Bucket::ALL.into_iter().filter(|bucket| !Cluster::BUCKETS.contains(bucket)) {
             database.try_for_each(bucket, |key, value| match is_cancelled() {
@@ -133,26 +153,18 @@ impl Received {
         import.row(Bucket::Meta, database::TERM, &position.term.to_be_bytes())?;
         cluster.rows().iter().try_for_each(|(bucket, key, value)| import.row(*bucket, key, value))?;
         import.set_membership(&cluster.to_membership());
+        import.set_mixed_rows(state.take_rows());
         import.finish()?;
         // The only entry of a new store's directory is its RocksDB database.
         Ok(store.prepare(&files::list(dir)?.pop().unwrap_or_else(|| dir.to_owned()))?)
     }
 }
 
-fn v2_cluster(snapshot: &raftpb::Snapshot) -> Result<Cluster, Error> {
-    let (cluster, v2) = snap::parse_v2_store(snapshot.data()).ok_or(Error::NoMembers)?;
-    match v2.keys().next() {
-        Some(first) => Err(Error::V2Keys { count: v2.keys().count(), example: first.key.to_owned() }),
-        None => Ok(cluster),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
-
     use super::*;
     use crate::etcd::Member;
+    use crate::etcd::v2_store::{Node, V2Store};
     use crate::testing::write_database;
 
     const POSITION: Position = Position::new(3, 10);
@@ -165,6 +177,12 @@ mod tests {
         Cluster { members: [member(1), member(2)].into(), removed: [3].into() }
     }
 
+    fn state() -> MixedState {
+        let (mut v2, expiration) = (V2Store::new(9), "2030-01-01T00:00:00.5Z".parse().ok());
+        v2.insert("/1/a".into(), Node { value: Some("b".into()), created_index: 7, modified_index: 8, expiration });
+        MixedState { v2, mislisted: [2].into(), is_finalizing: false }
+    }
+
     fn refusal(snapshot: &raftpb::Snapshot, applied_index: u64, sender: EtcdVersion) -> Error {
         let dir = tempfile::tempdir().unwrap();
         write_database(&dir.path().join("db"), "3.5.0", Position::new(3, applied_index));
@@ -172,20 +190,23 @@ mod tests {
     }
 
     #[test]
-    fn round_trip_keeps_position_and_members_of_message() {
+    fn round_trip_keeps_position_members_and_v2_store_of_message() {
         let dir = tempfile::tempdir().unwrap();
         let (path, options) = (dir.path().join("db"), store::Options::default());
         let (store, mut writer) = Store::open(&dir.path().join("store"), options.clone()).unwrap();
         for (release, has_storage_version) in [(Release::V3_5, false), (Release::V3_6, true)] {
             write_database(&path, &release.version(), Position::new(2, 8));
-            let snapshot = snap::to_raft(POSITION, &cluster(), Some(release));
+            let snapshot = snap::to_raft(POSITION, &cluster(), &state(), Some(release));
             let received = Received::open(&snapshot, &path, V3_5).unwrap();
             let prepared = received.prepare(&store, &options, &dir.path().join(release.version()), || false);
             writer.install_snapshot(prepared.unwrap()).unwrap();
 
             assert_eq!(export(&store, &path, Some(V3_6), || false).unwrap(), snapshot);
             let exported = Database::open(&path).unwrap();
-            assert_eq!((exported.applied().unwrap(), exported.cluster().unwrap()), (POSITION, cluster()));
+            assert_eq!(
+                (exported.applied().unwrap(), exported.cluster().unwrap()),
+                (POSITION, state().listed(&cluster()))
+            );
             assert_eq!(exported.get(Bucket::Meta, database::STORAGE_VERSION).unwrap().is_some(), has_storage_version);
         }
         assert!(matches!(export(&store, &path, Some(V3_5), || false), Err(Error::ReceiverTooOld { .. })));
@@ -194,20 +215,8 @@ mod tests {
 
     #[test]
     fn inconsistent_snapshot_is_refused() {
-        let mut snapshot = snap::to_raft(POSITION, &cluster(), None);
+        let snapshot = snap::to_raft(POSITION, &cluster(), &state(), None);
         assert!(matches!(refusal(&snapshot, 11, V3_5), Error::DatabaseAhead { .. }));
         assert!(matches!(refusal(&snapshot, 10, V3_6), Error::MembersDiffer(2)));
-        let all_vote = raftpb::ConfState { voters: vec![1, 2], ..Default::default() };
-        snapshot.metadata.as_mut().unwrap().conf_state = Some(all_vote);
-        assert!(matches!(refusal(&snapshot, 10, V3_5), Error::MembersDiffer(2)));
-    }
-
-    #[test]
-    fn snapshot_with_v2_keys_is_refused() {
-        let mut snapshot = snap::to_raft(POSITION, &cluster(), None);
-        let mut document: Value = serde_json::from_slice(snapshot.data()).unwrap();
-        document["Root"]["Children"]["1"]["Children"]["a"] = json!({"Path": "/1/a", "Value": "b"});
-        snapshot.data = Some(document.to_string().into());
-        assert!(matches!(refusal(&snapshot, 10, V3_5), Error::V2Keys { count: 1, example } if example == "/a"));
     }
 }

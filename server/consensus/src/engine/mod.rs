@@ -80,6 +80,9 @@ pub trait Engine: Any + Send + Sync {
 
     fn takeover_status(&self, raft: &Handle) -> StatusResponse;
 
+    /// Returns what the administrator must fix during the takeover.
+    fn takeover_warnings(&self) -> Vec<String>;
+
     /// Compares the data of all members. Returns the reasons to refuse finalization, each with its fix.
     async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error>;
 

@@ -109,6 +109,10 @@ impl Engine for Native {
         StatusResponse { member_id: self.local.identity.member_id, ..Default::default() }
     }
 
+    fn takeover_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     async fn finalize_obstacles(&self, _: &Handle) -> Result<Vec<String>, Error> {
         Ok(Vec::new())
     }

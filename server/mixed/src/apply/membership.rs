@@ -11,6 +11,8 @@ use quorate_proto::raftpb::ConfChangeType::{
 };
 use quorate_store::Store;
 use quorate_store::apply::Payload;
+use quorate_takeover::MixedState;
+use quorate_takeover::etcd::Mismatches;
 use quorate_takeover::etcd::cluster::{Cluster, Invalid, Member};
 use serde_json::json;
 
@@ -38,9 +40,10 @@ pub fn encode_change(request_id: u64, change: &Change, members: &[consensus::Mem
     Some(change.encode_to_vec().into())
 }
 
-/// Returns the ID and the effect of a `ConfChange`.
+/// Returns the ID and the effect of a `ConfChange`. etcd validates it by its member list, not by Raft's configuration.
 pub(super) fn change(
     store: &Store,
+    state: &mut MixedState,
     settings: Settings,
     version: EtcdVersion,
     data: Bytes,
@@ -48,33 +51,37 @@ pub(super) fn change(
     let change = ConfChange::decode(data).map_err(malformed)?;
     let kind = ConfChangeType::try_from(change.r#type.unwrap_or_default()).map_err(malformed)?;
     let id = change.node_id();
-    let mut cluster = applied(store)?;
-    cluster.removed.extend(store.is_removed_member(id).then_some(id));
+    let before = applied(store)?;
+    let mut listed = state.listed(&before);
+    listed.removed.extend(store.is_removed_member(id).then_some(id));
     // etcd 3.5 has no `--max-learners`.
     let max_learners = if version.minor == 5 { 1 } else { settings.max_learners };
-    if let Err(invalid) = cluster.apply(&change, max_learners).map_err(malformed)? {
+    if let Err(invalid) = listed.apply(&change, max_learners).map_err(malformed)? {
         let error = refusal(invalid);
         tracing::warn!(member_id = format!("{id:x}"), %error, "skipped an invalid membership change");
         return Ok((change.id(), Effect::Refuse(error)));
     }
-    if let Some(member) = cluster.members.get(&id) {
+    if let Some(member) = listed.members.get_mut(&id) {
         let context: Member = serde_json::from_slice(change.context()).map_err(malformed)?;
         if context.id != id {
             return Err(malformed("its context names another member"));
         }
-        let is_consistent = match kind {
-            Update => rules(version).keeps_learner_on_update() || member.is_learner == context.is_learner,
-            _ => member.is_learner == (kind == AddLearner),
-        };
-        if !is_consistent {
-            return Err(Unsupported::AmbiguousLearner(id));
+        if kind == Update && !rules(version).keeps_learner_on_update() {
+            member.is_learner = context.is_learner;
         }
+    }
+    let mut cluster = listed.clone();
+    for member in cluster.members.values_mut() {
+        member.is_learner =
+            if member.id == id && kind != Update { kind == AddLearner } else { before.is_learner(member.id) };
     }
     if cluster.members.values().all(|member| member.is_learner) {
         return Err(Unsupported::NoVoter);
     }
+    state.mislisted = Mismatches::between(&listed, &cluster).known;
+    state.v2.count_change(kind);
     let payload = Payload::Membership { data: cluster.to_membership(), removed: cluster.removed.into_iter().collect() };
-    Ok((change.id(), Effect::Apply(payload)))
+    Ok((change.id(), Effect::ApplyWithState(payload)))
 }
 
 /// Returns the effect of the finalize entry. That of `--force-new-cluster` also removes members.

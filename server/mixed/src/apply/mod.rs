@@ -10,18 +10,26 @@ mod lenient;
 mod membership;
 mod request;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use quorate_consensus::{self as consensus, ChangeRefusal};
 use quorate_member::takeover::EtcdVersion;
 use quorate_store::apply::{Entry, Payload, Response, Rules};
 use quorate_store::auth::Caller;
 use quorate_store::{self as store, PreparedSnapshot, Store, Writer};
+use quorate_takeover::MixedState;
 use quorate_wal::{self as wal, EntryKind};
+use tokio::sync::watch;
 
 pub use membership::encode_change;
+pub use request::grows_data;
 
 use crate::compare::Digests;
+
+pub const V2_KEYS: &str = "the cluster has keys of the v2 API, which finalizing would lose, so delete them through a \
+                           member that runs etcd with --enable-v2";
 
 /// The flags that affect how etcd applies entries. They must be the same on all members.
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +44,10 @@ pub type Applied = (u64, Result<Response, consensus::Error>);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("replace this member with etcd, because it can't apply entry {index} as etcd {version} does")]
+    #[error(
+        "run `etcdutl takeover revert --data-dir DIR` and start etcd, which needs no quorum, because this member can't \
+         apply entry {index} as etcd {version} does"
+    )]
     Entry { index: u64, version: EtcdVersion, source: Unsupported },
     #[error(transparent)]
     Store(#[from] store::Error),
@@ -49,14 +60,10 @@ pub enum Unsupported {
     Malformed(String),
     #[error("the entry has an unknown kind of request")]
     UnknownRequest,
-    #[error("the entry writes {0:?} through the v2 API, and Quorate has no v2 store")]
-    V2Write(String),
     #[error("the entry nests more than {} transactions", lenient::MAX_TXN_DEPTH)]
     TooDeep,
     #[error("the entry has a user name, role name or password that isn't UTF-8")]
     NotUtf8,
-    #[error("the entry makes etcd's member list and its Raft disagree on whether member {0:x} is a learner")]
-    AmbiguousLearner(u64),
     #[error("the entry leaves no voter")]
     NoVoter,
 }
@@ -74,32 +81,57 @@ enum Effect {
     StoreInvalidUtf8(Caller),
     /// Nothing, but the member records its digest under this marker's ID.
     RecordDigest(u64),
+    /// Later entries follow this release's rules.
+    SetVersion(EtcdVersion),
+    /// Like `Apply`, for an entry that has changed the [`MixedState`].
+    ApplyWithState(Payload),
+}
+
+/// What other tasks need to know of the [`MixedState`].
+#[derive(Default)]
+pub struct Summary {
+    pub has_v2_keys: bool,
+    pub next_v2_expiration: Option<Timestamp>,
+    pub mislisted: BTreeSet<u64>,
 }
 
 pub struct Applier {
     pub digests: Digests,
+    pub summary: watch::Sender<Summary>,
+    state: MixedState,
     writer: Writer,
     store: Store,
     settings: Settings,
 }
 
 impl Applier {
-    pub fn new(mut writer: Writer, settings: Settings) -> Self {
+    pub fn new(mut writer: Writer, settings: Settings) -> Result<Self, Error> {
         // Peers may request a HashKV before the first entry. It is the same in all releases.
         writer.set_rules(Rules::Etcd { minor: 7, patch: 0 });
-        Self { digests: Digests::new(writer.store()), store: writer.store(), writer, settings }
+        let store = writer.store();
+        let (digests, state) = (Digests::new(store.clone()), store.with_export_view(MixedState::load)?);
+        let applier = Self { digests, summary: watch::Sender::default(), state, writer, store, settings };
+        applier.publish_summary();
+        Ok(applier)
     }
 
-    /// Returns one result per entry. After an error, the member must stop.
-    pub fn apply(&mut self, version: EtcdVersion, entries: Vec<wal::Entry>) -> Result<Vec<Applied>, Error> {
+    /// Returns one result per entry. Stops before an entry that sets another version, and also returns that. After an
+    /// error, the member must stop.
+    pub fn apply(
+        &mut self,
+        version: EtcdVersion,
+        entries: Vec<wal::Entry>,
+    ) -> Result<(Vec<Applied>, Option<EtcdVersion>), Error> {
         self.writer.set_rules(rules(version));
         let mut results = Vec::with_capacity(entries.len());
         let mut batch = Vec::with_capacity(entries.len());
         for wal::Entry { kind, position, data } in entries {
             let unsupported = |source| Error::Entry { index: position.index, version, source };
             let decoded = match kind {
-                EntryKind::Normal => request::decode(&self.store, self.settings, position.index, &data),
-                EntryKind::ConfChange => membership::change(&self.store, self.settings, version, data),
+                EntryKind::Normal => {
+                    request::decode(&self.store, &mut self.state, self.settings, position.index, &data)
+                }
+                EntryKind::ConfChange => membership::change(&self.store, &mut self.state, self.settings, version, data),
                 EntryKind::ConfChangeV2 => membership::finalize(&self.store, data).map(|effect| (0, effect)),
             };
             if !matches!(decoded, Ok((_, Effect::Apply(_)))) {
@@ -108,6 +140,17 @@ impl Applier {
             let (id, effect) = decoded.map_err(unsupported)?;
             let (payload, refusal) = match effect {
                 Effect::Apply(payload) => (payload, None),
+                Effect::ApplyWithState(payload) => {
+                    // etcd 3.6 has dropped any v2 keys, and panics on a snapshot that has some.
+                    if version.minor > 5 {
+                        self.state.v2.clear();
+                    }
+                    self.writer.set_mixed_rows(self.state.take_rows());
+                    self.publish_summary();
+                    (payload, None)
+                }
+                Effect::SetVersion(next) if next != version => return Ok((results, Some(next))),
+                Effect::SetVersion(_) => (Payload::Blank, None),
                 Effect::Refuse(refusal) => (Payload::Blank, Some(refusal)),
                 Effect::StoreInvalidUtf8(caller) if caller.check_admin(&self.store.auth()).is_err() => {
                     (Payload::Blank, None)
@@ -125,7 +168,16 @@ impl Applier {
             }
         }
         self.write(&mut batch, &mut results)?;
-        Ok(results)
+        Ok((results, None))
+    }
+
+    fn publish_summary(&self) {
+        let MixedState { v2, mislisted, .. } = &self.state;
+        let has_v2_keys = v2.keys().next().is_some();
+        let summary = Summary { has_v2_keys, next_v2_expiration: v2.next_expiration(), mislisted: mislisted.clone() };
+        if !self.summary.send_replace(summary).has_v2_keys && has_v2_keys {
+            tracing::warn!("{V2_KEYS}");
+        }
     }
 
     fn write(&mut self, batch: &mut Batch, results: &mut Vec<Applied>) -> Result<(), Error> {
@@ -137,7 +189,10 @@ impl Applier {
     }
 
     pub fn install_snapshot(&mut self, prepared: PreparedSnapshot) -> Result<(), Error> {
-        Ok(self.writer.install_snapshot(prepared)?)
+        self.writer.install_snapshot(prepared)?;
+        self.state = self.store.with_export_view(MixedState::load)?;
+        self.publish_summary();
+        Ok(())
     }
 
     /// Returns the writer, with the native rules.
@@ -176,7 +231,7 @@ mod tests {
             let (_, writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
             let settings =
                 Settings { max_learners: 2, heartbeat: Duration::from_millis(100), election: Duration::from_secs(1) };
-            let mut this = Self(Applier::new(writer, settings), EtcdVersion::parse(version).unwrap());
+            let mut this = Self(Applier::new(writer, settings).unwrap(), EtcdVersion::parse(version).unwrap());
             let entries = [1, 2].map(|id| wal::Entry {
                 kind: EntryKind::ConfChange,
                 position: Position::new(1, id),
@@ -189,10 +244,14 @@ mod tests {
         fn apply(&mut self, kind: EntryKind, data: impl Into<Bytes>) -> Result<Applied, Unsupported> {
             let position = Position::new(1, self.0.store.applied().index + 1);
             match self.0.apply(self.1, vec![wal::Entry { kind, position, data: data.into() }]) {
-                Ok(mut results) => Ok(results.remove(0)),
+                Ok((mut results, _)) => Ok(results.remove(0)),
                 Err(Error::Entry { source, .. }) => Err(source),
                 Err(error) => panic!("{error}"),
             }
+        }
+
+        fn restart(self) -> Self {
+            Self(Applier::new(self.0.writer, self.0.settings).unwrap(), self.1)
         }
 
         fn request(&mut self, data: Vec<u8>) -> Result<(), Unsupported> {
@@ -242,11 +301,38 @@ mod tests {
     }
 
     #[test]
-    fn update_without_learner_flag_stops_member_if_etcd_clears_the_flag() {
+    fn updated_learner_is_validated_as_voter_if_etcd_clears_its_flag() {
         let update = encode_change(1, &Change::Update { id: 2, peer_urls: urls(9) }, &[]).unwrap();
-        let apply = |version| Fixture::new(version).apply(EntryKind::ConfChange, update.clone());
-        assert!(matches!(apply("3.6.11"), Err(Unsupported::AmbiguousLearner(2))));
-        assert!(matches!(apply("3.6.12"), Ok((1, Ok(_)))));
+        for (version, is_cleared) in [("3.5.30", true), ("3.5.31", false)] {
+            let mut fixture = Fixture::new(version);
+            fixture.apply(EntryKind::ConfChange, update.clone()).unwrap().1.unwrap();
+            let mut fixture = fixture.restart();
+            assert_eq!(fixture.change(&add(3, true)).unwrap(), (!is_cleared).then_some(ChangeRefusal::TooManyLearners));
+            assert_eq!(fixture.change(&Change::Promote(2)).unwrap(), is_cleared.then_some(ChangeRefusal::NotLearner));
+            assert_eq!(fixture.members()[1], consensus::Member { id: 2, peer_urls: urls(9), is_learner: is_cleared });
+        }
+    }
+
+    #[test]
+    fn batch_ends_before_entry_that_sets_another_version() {
+        let (Fixture(mut applier, old), new) = (Fixture::new("3.5.16"), EtcdVersion::new(3, 6, 300));
+        let entries = [(3, old), (4, new), (5, new)].map(|(index, version)| wal::Entry {
+            kind: EntryKind::Normal,
+            position: Position::new(1, index),
+            data: crate::version::marker(index, version).encode_to_vec().into(),
+        });
+        assert_eq!((applier.apply(old, entries.to_vec()).unwrap().1, applier.store.applied().index), (Some(new), 3));
+        assert_eq!((applier.apply(new, entries[1..].to_vec()).unwrap().1, applier.store.applied().index), (None, 5));
+    }
+
+    #[test]
+    fn finalize_intent_lasts_until_blank_entry() {
+        let (mut fixture, put) = (Fixture::new("3.7.0"), wrap(4, &wrap(1, b"key")));
+        for (data, expected) in [(quorate_takeover::FINALIZE_INTENT, true), (&put, true), (&[], false)] {
+            fixture.request(data.to_vec()).unwrap();
+            fixture = fixture.restart();
+            assert_eq!(fixture.0.state.is_finalizing, expected);
+        }
     }
 
     #[test]
@@ -261,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn v2_requests_apply_unless_they_write_keys() {
+    fn v2_requests_apply() {
         let mut fixture = Fixture::new("3.5.16");
         let mut v2 = |method: &str, path: &str, value: &str| {
             fixture.request([(2, method), (3, path), (4, value)].map(|(tag, text)| wrap(tag, text.as_bytes())).concat())
@@ -271,7 +357,10 @@ mod tests {
         v2("PUT", "/0/members/f/attributes", r#"{"name":"unknown"}"#).unwrap();
         v2("SYNC", "", "").unwrap();
         v2("QGET", "/1/key", "").unwrap();
-        assert!(matches!(v2("PUT", "/1/key", "value"), Err(Unsupported::V2Write(_))));
+        v2("DELETE", "/1/key", "").unwrap();
+        v2("PUT", "/1/key", "value").unwrap();
+        let fixture = fixture.restart();
+        assert_eq!((fixture.0.state.v2.index, fixture.0.summary.borrow().has_v2_keys), (5, true));
         let names: Vec<_> = fixture.0.store.member_attributes().into_iter().map(|(_, own)| own.name).collect();
         assert_eq!((names, fixture.0.store.cluster_version()), (vec!["known".into()], Some("3.5.0".into())));
     }

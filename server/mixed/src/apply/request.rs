@@ -3,34 +3,38 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
-use quorate_store::apply::Payload;
+use quorate_store::apply::{self, Payload, Rules};
 use quorate_store::auth::Caller;
 use quorate_takeover::etcd::{replay, v2_store};
+use quorate_takeover::{FINALIZE_INTENT, MixedState};
 
 use super::lenient::Decoder;
 use super::{Effect, Settings, Unsupported, malformed, membership};
 use crate::compare::is_marker;
-
-const NOTHING: Effect = Effect::Apply(Payload::Blank);
+use crate::version;
 
 /// Returns the request ID and the effect of the entry at `index`.
 pub(super) fn decode(
     store: &Store,
+    state: &mut MixedState,
     settings: Settings,
     index: u64,
     data: &Bytes,
 ) -> Result<(u64, Effect), Unsupported> {
-    if data.is_empty() {
-        return Ok((0, NOTHING));
+    if data.is_empty() || data == FINALIZE_INTENT {
+        state.is_finalizing = !data.is_empty();
+        return Ok((0, Effect::ApplyWithState(Payload::Blank)));
     }
     let mut decoder = Decoder::default();
     let mut request = match v2_store::Request::from_entry(data).map_err(malformed)? {
         None => decoder.request(data)?,
-        // `SYNC` expires v2 keys, of which there are none.
-        Some(v2) if matches!(&v2.method[..], b"QGET" | b"SYNC") => return Ok((0, NOTHING)),
-        Some(v2) => {
-            replay::to_v3(&v2).map_err(malformed)?.ok_or_else(|| Unsupported::V2Write(v2_store::text(&v2.path)))?
-        }
+        Some(v2) => match replay::to_v3(&v2).map_err(malformed)? {
+            Some(converted) => converted,
+            None => {
+                state.v2.apply(&v2);
+                return Ok((0, Effect::ApplyWithState(Payload::Blank)));
+            }
+        },
     };
     let header = request.header.take().unwrap_or_default();
     let id = header.id;
@@ -39,6 +43,9 @@ pub(super) fn decode(
     }
     if is_marker(&request) {
         return Ok((id, Effect::RecordDigest(request.id)));
+    }
+    if let Some(version) = version::from_marker(&request) {
+        return Ok((id, Effect::SetVersion(version)));
     }
     // The other requests only look such a string up. They find nothing under the empty one either.
     if decoder.has_dropped_string
@@ -52,7 +59,7 @@ pub(super) fn decode(
     if let Some(set) = &request.cluster_member_attr_set
         && !membership::applied(store)?.members.contains_key(&set.member_id)
     {
-        return Ok((id, NOTHING));
+        return Ok((id, Effect::Apply(Payload::Blank)));
     }
     if let Some(grant) = &mut request.lease_grant {
         grant.ttl = grant.ttl.max(min_lease_ttl_s(settings));
@@ -60,7 +67,16 @@ pub(super) fn decode(
     if !request.auth_user_add.as_ref().and_then(|add| add.options).is_some_and(|options| options.no_password) {
         replay::hash_password(&mut request, index).map_err(malformed)?;
     }
+    if request.cluster_member_attr_set.is_some() || request.cluster_version_set.is_some() {
+        state.v2.index += 1;
+        return Ok((id, Effect::ApplyWithState(Payload::Request(Box::new(request)))));
+    }
     Ok((id, Effect::Apply(Payload::Request(Box::new(request)))))
+}
+
+/// Returns whether a native cluster refuses a request while most disks are full.
+pub fn grows_data(data: &Bytes) -> bool {
+    Decoder::default().request(data).is_ok_and(|request| apply::grows_data(&request, Rules::Native))
 }
 
 /// Returns 1.5 election timeouts, rounded as in etcd: down to heartbeats, then up to seconds.

@@ -10,6 +10,7 @@ use quorate_proto::takeover::{Server, StatusResponse};
 
 use super::digest::{Digest, Part, marker};
 use super::max_hash_time;
+use crate::apply::V2_KEYS;
 use crate::engine::MixedEngine;
 use crate::rafthttp;
 
@@ -30,6 +31,9 @@ pub async fn obstacles(engine: &MixedEngine, raft: &Handle) -> Result<Vec<String
         match raft.propose(marker(marker_id)).await {
             Err(Error::LeaderFailed) => continue,
             outcome => drop(outcome?),
+        }
+        if engine.summary.borrow().has_v2_keys {
+            return Ok(vec![V2_KEYS.to_owned()]);
         }
         let fetches = members.iter().map(|member| fetch(engine, raft, member.id, marker_id));
         let mut digests = BTreeMap::new();

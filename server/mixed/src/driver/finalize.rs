@@ -3,7 +3,6 @@
 
 use quorate_consensus::{Handle, Startup};
 use quorate_format::position::Position;
-use quorate_member::takeover::TakeoverState;
 use quorate_wal::{HardState, completion};
 
 use super::requests::Requests;
@@ -12,7 +11,7 @@ use super::{Error, Storage};
 /// Records that the finalize entry is committed. From then on, the member never uses etcd's protocol again.
 pub async fn record(storage: &Storage, entry: Position) -> Result<(), Error> {
     if storage.state().finalized != Some(entry) {
-        storage.save_state(TakeoverState { finalized: Some(entry), ..storage.state() }).await?;
+        storage.save_state(|state| state.finalized = Some(entry)).await?;
         tracing::info!(%entry, "the takeover is finalized: switching to Quorate's peer protocol");
     }
     Ok(())

@@ -1,5 +1,5 @@
 //! Sends a leader's heartbeats while the driver waits for the disk: for the commit of a membership change, for old
-//! entries, for space in the WAL's queue, or for a flush.
+//! entries, or for space in the WAL's queue.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,14 +1,16 @@
 //! Passes commands, network events and ticks to Raft.
 
 use bytes::Bytes;
+use jiff::Timestamp;
+use prost::Message as _;
 use quorate_consensus::WalExcess;
-use quorate_member::takeover::TakeoverState;
+use quorate_takeover::etcd::v2_store;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
 use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY, Storage};
 use crate::message::{Kind, entry_from_wire};
-use crate::rafthttp::{Event, PeerInfo};
+use crate::rafthttp::Event;
 
 impl Driver {
     pub(super) fn on_command(&mut self, command: Command) {
@@ -47,8 +49,7 @@ impl Driver {
             Event::Snapshot(message, snapshot) => {
                 self.finish_applying().await?;
                 self.raft.step(message);
-                self.perform_actions(Some(snapshot.prepared)).await?;
-                drop(snapshot.dir);
+                self.perform_actions(Some(*snapshot)).await?;
             }
             Event::SnapshotSent { to, index } => self.raft.on_snapshot_sent(to, index),
             Event::Unreachable(id) => self.raft.on_unreachable(id),
@@ -59,18 +60,19 @@ impl Driver {
         Ok(())
     }
 
-    pub(super) async fn on_tick(&mut self) -> Result<(), Error> {
+    pub(super) fn on_tick(&mut self) {
         // The election timer pauses during fsyncs, as in etcd. An etcd leader sends no heartbeats during its own.
         if self.raft.is_leader() && !self.transport.is_muted() || !self.after_sync.is_syncing() {
             self.raft.tick(rand::random());
         }
         self.exchange_disk_states();
+        self.lead_if_disks_are_full();
         self.handle_stalls();
         let (options, log) = (self.startup.options(), self.raft.log());
         self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
         self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
         self.flush_if_due();
-        self.follow_etcd_version().await
+        self.expire_v2_keys();
     }
 
     fn flush_if_due(&mut self) {
@@ -89,17 +91,23 @@ impl Driver {
         }
     }
 
-    pub(super) fn exchange_disk_states(&self) {
-        self.transport.set_disk_full(self.handle.has_full_disk());
-        let peers = self.transport.peers().into_iter().map(|(id, peer)| (id, peer.has_full_disk));
-        self.handle.set_peer_disks(&self.status, peers);
+    /// As in etcd 3.5, that is the leader's job.
+    fn expire_v2_keys(&mut self) {
+        let is_due = self.storage.summary.borrow().next_v2_expiration.is_some_and(|time| time <= Timestamp::now());
+        // etcd 3.6 panics on the request.
+        if is_due && self.raft.is_leader() && self.transport.peers().values().all(|peer| peer.version.minor == 5) {
+            self.raft.propose(EntryKind::Normal, v2_store::Request::sync(Timestamp::now()).encode_to_vec().into());
+        }
     }
 
     /// etcd drops a proposal that it can't append, and its client waits for a timeout. This member tries again.
     fn on_proposal(&mut self, entry: Entry) {
         if entry.kind == EntryKind::ConfChangeV2 {
             self.propose_finalize();
-        } else if !self.raft.propose(entry.kind, entry.data.clone()) && self.deferred.len() < QUEUE_CAPACITY {
+        } else if !self.lacks_space_for(&entry)
+            && !self.raft.propose(entry.kind, entry.data.clone())
+            && self.deferred.len() < QUEUE_CAPACITY
+        {
             self.deferred.push_back((Instant::now(), entry));
         }
     }
@@ -110,46 +118,5 @@ impl Driver {
             self.deferred.retain(|(_, entry)| entry.kind == EntryKind::Normal);
         }
         self.deferred.retain(|(_, entry)| !self.raft.propose(entry.kind, entry.data.clone()));
-    }
-
-    /// The leader uses its own membership, because the requester's may be stale. Raft accepts the entry only if no
-    /// change is pending. Otherwise the requester retries.
-    fn propose_finalize(&mut self) {
-        let is_ready = |peer: &PeerInfo| peer.is_quorate && peer.active_since.is_some();
-        if self.all_peers().is_some_and(|peers| peers.iter().all(is_ready))
-            && let Some((changed, membership)) = self.storage.store.membership()
-            && (!self.raft.is_leader() || self.is_replicated_to_all(changed.index))
-        {
-            self.raft.propose(EntryKind::ConfChangeV2, membership);
-        }
-    }
-
-    /// A member learns of the finalization only from the peers that its log names.
-    fn is_replicated_to_all(&self, index: u64) -> bool {
-        self.raft.active_followers().filter(|(_, progress)| progress.matched >= index).count() + 1 == self.members.len()
-    }
-
-    /// Follows upgrades and downgrades of the etcd members. The cluster version never exceeds any member's version, so
-    /// it stays one that this member supports.
-    async fn follow_etcd_version(&mut self) -> Result<(), Error> {
-        let versions = self.all_peers().into_iter().flatten().filter(|peer| !peer.is_quorate).map(|peer| peer.version);
-        let state = self.storage.state();
-        if let Some(etcd_version) =
-            versions.min().filter(|lowest| lowest.is_supported() && *lowest != state.etcd_version)
-        {
-            tracing::info!(from = %state.etcd_version, to = %etcd_version, "following the version of the etcd members");
-            // Otherwise a crash would replay applied entries by the new rules.
-            self.finish_applying().await?;
-            self.storage.clone().flush().await?;
-            self.storage.save_state(TakeoverState { etcd_version, ..state }).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns `None` if a member hasn't been seen since the start.
-    fn all_peers(&self) -> Option<Vec<PeerInfo>> {
-        let (peers, own_id) = (self.transport.peers(), self.startup.options().identity.member_id);
-        let others = self.members.iter().filter(|member| member.id != own_id);
-        others.map(|member| peers.get(&member.id).copied()).collect()
     }
 }

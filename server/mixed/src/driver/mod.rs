@@ -2,8 +2,10 @@
 //! ([`output`]). Applying, fsyncing and flushing run concurrently, so that they delay no heartbeat.
 
 mod finalize;
+mod full_disk;
 mod heartbeats;
 mod input;
+mod intent;
 mod output;
 mod requests;
 mod stall;
@@ -32,13 +34,13 @@ use storage::Outcomes;
 pub use storage::Storage;
 use sync::SyncQueue;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use wal_lag::WalLag;
 
 use crate::engine::MixedEngine;
 use crate::rafthttp::{self, Event, Transport};
-use crate::{Protocol, apply, compare};
+use crate::{Protocol, apply, compare, version};
 
 /// Capacity of the queues of commands and events, and the most that are handled as one batch.
 const QUEUE_CAPACITY: usize = 256;
@@ -129,6 +131,8 @@ struct Driver {
     is_flush_due: bool,
     /// The status as last published.
     status: Status,
+    intent: Option<intent::Intent>,
+    requested_leadership: Option<Instant>,
     exit: Option<Exit>,
 }
 
@@ -168,12 +172,10 @@ fn spawn(
     store_options: store::Options,
     log: Log,
 ) -> Result<(Handle, Protocol), Error> {
-    let consensus::Options { identity, heartbeat, election, pre_vote, .. } = options;
+    let consensus::Options { identity, heartbeat, election, .. } = options;
     let (store, dial, state) = (storage.store.clone(), options.dial.clone(), storage.state.subscribe());
-    let election_ticks = (election.div_duration_f64(heartbeat).round() as u32).max(2);
-    let settings = Settings { id: identity.member_id, election_ticks, pre_vote };
     let members = storage.members()?;
-    let raft = Raft::new(settings, storage.wal.state().unwrap_or_default(), log, raft_members(&members));
+    let raft = load_raft(&options, &storage, log, &members);
     tracing::info!(etcd_version = %storage.state().etcd_version, "using etcd's peer protocol until the takeover is finalized");
 
     let ((event_sender, events), (command_sender, commands)) =
@@ -198,6 +200,7 @@ fn spawn(
         state,
         comparison: comparison.subscribe(),
         digests: digests.clone(),
+        summary: storage.summary.clone(),
         transport: transport.clone(),
         store: store.clone(),
         wal: storage.wal.clone(),
@@ -224,18 +227,30 @@ fn spawn(
         snapshot_index: store.flushed().index,
         is_flush_due: store.flushed() < store.applied(),
         status: Status::default(),
+        intent: None,
+        requested_leadership: None,
         exit: None,
     };
     driver.publish();
 
-    let comparing = tokio::spawn(compare::run(handle.clone(), store, dial, comparison));
-    tokio::spawn(async move {
-        // Its own task turns a panic into an error, which stops the member.
-        let outcome = tokio::spawn(driver.run(commands, events)).await.map_err(Error::from).flatten();
-        comparing.abort();
-        report.send_modify(|report| report.failure = outcome.err().map(|error| error_chain(&error)));
-    });
+    let mut jobs = JoinSet::new();
+    jobs.spawn(compare::run(handle.clone(), store, dial, comparison));
+    jobs.spawn(version::follow(handle.clone(), transport.clone()));
+    // Its own task turns a panic into an error, which stops the member.
+    tokio::spawn(supervise(tokio::spawn(driver.run(commands, events)), jobs, report));
     Ok((handle, Protocol::Mixed(transport, digests)))
+}
+
+async fn supervise(driver: JoinHandle<Result<(), Error>>, mut jobs: JoinSet<()>, report: watch::Sender<Report>) {
+    let outcome = driver.await.map_err(Error::from).flatten();
+    jobs.abort_all();
+    report.send_modify(|report| report.failure = outcome.err().map(|error| error_chain(&error)));
+}
+
+fn load_raft(options: &consensus::Options, storage: &Storage, log: Log, members: &[consensus::Member]) -> Raft {
+    let election_ticks = (options.election.div_duration_f64(options.heartbeat).round() as u32).max(2);
+    let settings = Settings { id: options.identity.member_id, election_ticks, pre_vote: options.pre_vote };
+    Raft::new(settings, storage.wal.state().unwrap_or_default(), log, raft_members(members))
 }
 
 fn raft_members(members: &[consensus::Member]) -> Members {
@@ -276,7 +291,7 @@ impl Driver {
                     if self.raft.is_leader() && due.elapsed() > interval {
                         self.startup.options().observer.heartbeat_late();
                     }
-                    heartbeats.during(self.on_tick()).await?;
+                    self.on_tick();
                 }
                 1.. = commands.recv_many(&mut new_commands, QUEUE_CAPACITY) => {
                     new_commands.drain(..).for_each(|command| self.on_command(command));
@@ -294,6 +309,7 @@ impl Driver {
                 Some(index) = self.flushing.join_next() => self.purge(index??).await?,
             }
             self.retry_deferred();
+            self.advance_intent();
             heartbeats.during(self.perform_actions(None)).await?;
             match self.exit.take().or(self.raft.log().finalized().map(Exit::Finalized)) {
                 // Record it before the streams close, so that peers learn it when they reconnect.

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use quorate_consensus::Status;
 use quorate_raft::Action;
-use quorate_store::PreparedSnapshot;
 use quorate_wal::{HardState, completion};
 
 use super::storage::Outcomes;
 use super::{Driver, Error, raft_members};
 use crate::message::{Message, entry_to_wire};
+use crate::rafthttp::ReceivedSnapshot;
 
 impl Driver {
     /// `snapshot` belongs to the message that was just stepped.
-    pub(super) async fn perform_actions(&mut self, mut snapshot: Option<PreparedSnapshot>) -> Result<(), Error> {
+    pub(super) async fn perform_actions(&mut self, mut snapshot: Option<ReceivedSnapshot>) -> Result<(), Error> {
         // Messages to this member itself cause further actions.
         loop {
             let actions = self.raft.take_actions();
@@ -44,7 +44,7 @@ impl Driver {
         Ok(())
     }
 
-    async fn perform(&mut self, action: Action, snapshot: &mut Option<PreparedSnapshot>) -> Result<(), Error> {
+    async fn perform(&mut self, action: Action, snapshot: &mut Option<ReceivedSnapshot>) -> Result<(), Error> {
         let wal = &self.storage.wal;
         match action {
             Action::SaveVote { term, vote } => {
@@ -58,8 +58,12 @@ impl Driver {
                 wal.append(entries, self.after_sync.callback()).await?;
             }
             Action::Install(position) => {
-                let prepared = snapshot.take().ok_or_else(|| std::io::Error::other("the snapshot has no database"))?;
-                self.storage.install(prepared, position).await?;
+                let snapshot = snapshot.take().ok_or_else(|| std::io::Error::other("the snapshot has no database"))?;
+                self.storage.install(snapshot.prepared, position).await?;
+                drop(snapshot.dir);
+                // The snapshot may have skipped a change of the version.
+                let connected = self.transport.peers().into_values().filter(|peer| peer.active_since.is_some());
+                self.storage.set_version(connected.map(|peer| peer.version).fold(snapshot.version, Ord::min)).await?;
                 wal.purge_through(position, self.after_sync.callback()).await?;
                 self.requests.on_skipped_entries();
                 self.on_applied(Vec::new())?;

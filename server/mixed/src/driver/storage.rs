@@ -8,7 +8,7 @@ use quorate_consensus::{self as consensus, Member, Observer};
 use quorate_format::position::Position;
 use quorate_machine::threads::{self, DedicatedThread};
 use quorate_member::data_dir::DataDir;
-use quorate_member::takeover::TakeoverState;
+use quorate_member::takeover::{EtcdVersion, TakeoverState};
 use quorate_raft::Log;
 use quorate_store::apply::Response;
 use quorate_store::{PreparedSnapshot, Store, Writer};
@@ -16,7 +16,7 @@ use quorate_wal::{Entry, Wal};
 use tokio::sync::{Mutex, watch};
 
 use super::Error;
-use crate::apply::{Applier, Settings};
+use crate::apply::{Applier, Settings, Summary};
 use crate::compare::Digests;
 
 /// Limits of the entries that are read or applied at once. Decoding can make a transaction a hundred times larger.
@@ -32,7 +32,9 @@ pub struct Storage {
     pub store: Store,
     pub state: watch::Sender<TakeoverState>,
     pub digests: Digests,
-    data_dir: DataDir,
+    pub summary: watch::Receiver<Summary>,
+    /// Locked while the state is saved.
+    data_dir: Arc<Mutex<DataDir>>,
     /// The thread has `None` after [`Storage::take_writer`].
     applier: Arc<Mutex<DedicatedThread<Option<Applier>>>>,
     observer: Arc<dyn Observer>,
@@ -45,19 +47,20 @@ impl Storage {
         state: TakeoverState,
         wal: Wal,
         mut writer: Writer,
-    ) -> io::Result<Self> {
+    ) -> Result<Self, Error> {
         let (store, logged) = (writer.store(), wal.clone());
         writer.set_wal_index_source(move || logged.durable_index());
         let &consensus::Options { heartbeat, election, rules, .. } = options;
-        let applier = Applier::new(writer, Settings { max_learners: rules.max_learners, heartbeat, election });
-        let digests = applier.digests.clone();
+        let applier = Applier::new(writer, Settings { max_learners: rules.max_learners, heartbeat, election })?;
+        let (digests, summary) = (applier.digests.clone(), applier.summary.subscribe());
         let applier = Arc::new(Mutex::new(DedicatedThread::start("apply", Some(applier))?));
         Ok(Self {
             wal,
             store,
             state: watch::Sender::new(state),
             digests,
-            data_dir,
+            summary,
+            data_dir: Arc::new(Mutex::new(data_dir)),
             applier,
             observer: options.observer.clone(),
         })
@@ -68,10 +71,24 @@ impl Storage {
     }
 
     /// Saves the state durably, and only then lets others see it.
-    pub async fn save_state(&self, state: TakeoverState) -> Result<(), Error> {
-        let data_dir = self.data_dir.clone();
+    pub async fn save_state(&self, change: impl FnOnce(&mut TakeoverState)) -> Result<(), Error> {
+        let locked = self.data_dir.lock().await;
+        let (data_dir, mut state) = (locked.clone(), self.state());
+        change(&mut state);
         blocking(move || Ok(data_dir.record_takeover(Some(state))?)).await?;
         self.state.send_replace(state);
+        Ok(())
+    }
+
+    /// Sets the rules for the unapplied entries.
+    pub async fn set_version(&self, version: EtcdVersion) -> Result<(), Error> {
+        let from = self.state().etcd_version;
+        if from != version {
+            tracing::info!(%from, to = %version, "following the version of the etcd members");
+            // Otherwise a crash would replay applied entries by the new rules.
+            self.clone().flush().await?;
+            self.save_state(|state| state.etcd_version = version).await?;
+        }
         Ok(())
     }
 
@@ -108,9 +125,10 @@ impl Storage {
         let (wal, version, started) = (self.wal.clone(), self.state().etcd_version, Instant::now());
         let applied = self.store.applied().index;
         let range = applied + 1..commit.min(applied + BATCH_ENTRIES) + 1;
-        let outcomes =
+        let (outcomes, next_version) =
             self.with_applier(move |applier| Ok(applier.apply(version, wal.read(range, BATCH_BYTES)?)?)).await?;
         self.observer.applied(outcomes.len(), self.store.applied().index, started.elapsed());
+        self.set_version(next_version.unwrap_or(version)).await?;
         Ok(outcomes)
     }
 

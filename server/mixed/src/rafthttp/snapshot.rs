@@ -17,6 +17,7 @@ use quorate_format::error_chain;
 use quorate_machine::full_disk::DiskSpace;
 use quorate_machine::threads::{clean_up, spawn_blocking};
 use quorate_member::data_dir::OUTGOING_PREFIX;
+use quorate_member::takeover::EtcdVersion;
 use quorate_store::PreparedSnapshot;
 use quorate_takeover::snapshot;
 use tokio::fs::File;
@@ -38,6 +39,8 @@ const IMPORT_BYTES_PER_S: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
     pub prepared: PreparedSnapshot,
+    /// The sender's version.
+    pub version: EtcdVersion,
     /// Must outlive the installation.
     pub dir: TransferDir,
 }
@@ -189,7 +192,7 @@ async fn import(sender: &Sender, message: &Message, mut reader: frame::Reader) -
         let Options { store, store_options, .. } = &local.options;
         let received = snapshot::Received::open(&snapshot, &dir.database(), version)?;
         let prepared = received.prepare(store, store_options, &dir.0.join("store"), || cancel.is_cancelled())?;
-        Ok(ReceivedSnapshot { prepared, dir })
+        Ok(ReceivedSnapshot { prepared, version, dir })
     })
     .await
 }

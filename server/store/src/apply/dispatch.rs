@@ -184,11 +184,15 @@ fn check_alarms(
     if uses_keys && is_raised(pb::AlarmType::Corrupt) {
         return Err(RequestError::Corrupt);
     }
-    let grows = request.put.is_some()
-        || request.lease_grant.is_some()
-        || request.txn.as_ref().is_some_and(|txn| txn::contains_put(txn, rules));
-    if grows && is_raised(pb::AlarmType::Nospace) {
+    if grows_data(request, rules) && is_raised(pb::AlarmType::Nospace) {
         return Err(RequestError::NoSpace);
     }
     Ok(())
+}
+
+/// Returns whether the alarm `NOSPACE` refuses a request.
+pub fn grows_data(request: &pb::InternalRaftRequest, rules: Rules) -> bool {
+    request.put.is_some()
+        || request.lease_grant.is_some()
+        || request.txn.as_ref().is_some_and(|txn| txn::contains_put(txn, rules))
 }

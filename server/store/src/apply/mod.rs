@@ -28,6 +28,7 @@ use quorate_proto::served::etcdserverpb as pb;
 
 pub use awaited::AwaitGuard;
 pub(crate) use awaited::Awaited;
+pub use dispatch::grows_data;
 pub use rules::Rules;
 pub use writer::Writer;
 

@@ -14,6 +14,7 @@ use super::{Entry, Outcome, Payload, Response, Rules, policy};
 use crate::Store;
 use crate::error::{Error, RequestError};
 use crate::kv::compactor::Compactor;
+use crate::mixed::{self, MixedRow};
 use crate::operation::Operation;
 use crate::policy::refusal_log::RefusalLog;
 use crate::shared::Shared;
@@ -31,13 +32,21 @@ pub struct Writer {
     hub: Hub,
     compactor: Compactor,
     refusal_log: RefusalLog,
+    mixed_rows: Vec<MixedRow>,
     /// Returns the index of the last entry that is fsynced to the WAL.
     logged: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>, hub: Hub, compactor: Compactor) -> Self {
-        Self { shared, hub, compactor, refusal_log: RefusalLog::default(), logged: Box::new(|| u64::MAX) }
+        Self {
+            shared,
+            hub,
+            compactor,
+            refusal_log: RefusalLog::default(),
+            mixed_rows: Vec::new(),
+            logged: Box::new(|| u64::MAX),
+        }
     }
 
     /// Sets the callback that returns the last Raft index fsynced to this member's WAL. The store may apply an entry
@@ -50,6 +59,11 @@ impl Writer {
     /// Sets the rules for the following entries. They aren't persisted.
     pub fn set_rules(&mut self, rules: Rules) {
         *self.shared.rules.lock() = rules;
+    }
+
+    /// Sets rows that are written together with the next entry.
+    pub fn set_mixed_rows(&mut self, rows: Vec<MixedRow>) {
+        self.mixed_rows = rows;
     }
 
     /// Returns a handle for reading.
@@ -79,6 +93,7 @@ impl Writer {
         let (compacted_before, revision_before) = (state.compacted, state.revision);
         let mut is_new_term = false;
         let mut execution = Execution::new(&mut state, &self.hub, *self.shared.rules.lock(), &self.shared.options);
+        execution.batch.others.extend(self.mixed_rows.drain(..).map(mixed::encode));
         let mut failed = Vec::new();
         for Entry { position, payload } in entries {
             execution.index = position.index;

@@ -93,7 +93,7 @@ pub struct MemberRows {
 }
 
 /// The store at one applied position. Writes continue, but the disk space of rows that they delete isn't freed.
-pub struct ExportView<'a>(&'a dyn View);
+pub struct ExportView<'a>(pub(crate) &'a dyn View);
 
 impl Store {
     pub fn with_export_view<T>(&self, read: impl FnOnce(&ExportView<'_>) -> T) -> T {

@@ -18,6 +18,7 @@ use crate::{
     cluster::member_row,
     error::Error,
     kv::row::{KeyValueRef, RowKey},
+    mixed::{self, MixedRow},
     options::Options,
     policy::{Format, Policy, strip_fence},
     state::meta,
@@ -130,6 +131,10 @@ impl Import {
     /// Sets the membership as of the last applied entry, in `raft`'s encoding. Must be called after the last row.
     pub fn set_membership(&mut self, membership: &[u8]) {
         self.put_meta(meta::MEMBERSHIP, meta::encode_membership(self.metadata.applied, membership, self.policy));
+    }
+
+    pub fn set_mixed_rows(&mut self, rows: Vec<MixedRow>) {
+        self.batch.others.extend(rows.into_iter().map(mixed::encode));
     }
 
     /// Completes the import and makes the store durable.

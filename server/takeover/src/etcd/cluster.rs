@@ -149,7 +149,7 @@ impl Cluster {
         true
     }
 
-    pub(crate) fn is_learner(&self, id: u64) -> bool {
+    pub fn is_learner(&self, id: u64) -> bool {
         self.members.get(&id).is_some_and(|member| member.is_learner)
     }
 

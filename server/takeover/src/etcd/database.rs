@@ -16,8 +16,8 @@ use serde_json::json;
 
 use super::cluster::parse_id;
 use super::{Cluster, Member, Release};
-use crate::Error;
 use crate::files::{FileWriter, Files};
+use crate::{Error, MixedState};
 
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 /// Since etcd 3.5.
@@ -191,10 +191,10 @@ impl<'a> DatabaseWriter<'a> {
     }
 }
 
-pub fn member_rows(cluster: &Cluster) -> MemberRows {
+pub fn member_rows(cluster: &Cluster, mixed: &MixedState) -> MemberRows {
     let state = cluster.conf_state();
     let conf_state = json!({"voters": state.voters, "learners": state.learners, "auto_leave": false});
-    let members = cluster.rows().into_iter().filter(|(bucket, ..)| *bucket == Bucket::Members);
+    let members = mixed.listed(cluster).rows().into_iter().filter(|(bucket, ..)| *bucket == Bucket::Members);
     MemberRows {
         members: members.map(|(_, key, value)| (key, value)).collect(),
         conf_state: Some(conf_state.to_string().into()),

@@ -10,7 +10,7 @@ use super::replay::{AppliedChanges, Replay};
 use super::wal::EtcdWal;
 use super::{Cluster, Member, Mismatches, Release, V2Key, snap};
 use crate::segment::hard_state;
-use crate::{Error, Layout, Space};
+use crate::{Error, Layout, MixedState, Space};
 
 /// Number of v2 keys that an error names.
 const V2_EXAMPLES: usize = 5;
@@ -89,6 +89,11 @@ impl EtcdDir {
 
     pub(crate) fn applied_cluster(&self) -> &Cluster {
         &self.at_applied.cluster
+    }
+
+    /// Returns the state as of the last applied entry. With v2 keys, the member can't become mixed.
+    pub(crate) fn mixed_state(&self) -> Option<MixedState> {
+        self.v2_keys().next().is_none().then(|| MixedState { v2: self.at_applied.v2.clone(), ..MixedState::default() })
     }
 
     /// Returns false for a restored snapshot on which etcd has never run: the first election starts term 2.

@@ -1,7 +1,7 @@
 //! Tracks the members on which etcd's member list and its Raft configuration disagree.
 //!
-//! etcd counts quorums by the configuration, but validates membership changes by the list. Quorate keeps only the
-//! configuration. So beside etcd, it could accept a change that etcd skips.
+//! etcd counts quorums by the configuration, but validates membership changes by the list. An import keeps only the
+//! configuration. So beside etcd, the member could accept a change that etcd skips.
 
 use std::collections::BTreeSet;
 

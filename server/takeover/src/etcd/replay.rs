@@ -98,8 +98,7 @@ impl Replay {
                 if !self.change_members(index, &change, applied)? {
                     return Ok(Effect::None);
                 }
-                // In the v2 store, a removal deletes one node and creates another.
-                self.v2.index += if change.r#type() == ConfChangeType::ConfChangeRemoveNode { 2 } else { 1 };
+                self.v2.count_change(change.r#type());
                 Ok(Effect::Membership)
             }
             EntryType::ConfChangeV2 => Err(Error::entry(index)("etcd didn't write it")),

@@ -17,7 +17,7 @@ use super::cluster::parse_id;
 use super::replay::Replay;
 use super::v2_store::{self, V2Store};
 use super::{Cluster, Member, Mismatches, Release};
-use crate::{Error, Layout};
+use crate::{Error, Layout, MixedState};
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -30,6 +30,7 @@ struct Document {
 #[serde(rename_all = "PascalCase", default)]
 struct Node {
     path: String,
+    created_index: u64,
     modified_index: u64,
     expire_time: Option<String>,
     value: String,
@@ -73,29 +74,54 @@ pub(crate) fn parse_v2_store(json: &[u8]) -> Option<(Cluster, V2Store)> {
     cluster.removed = removed.into_iter().flatten().map(|(id, _)| parse_id(id)).collect::<Option<_>>()?;
 
     let (mut store, mut pending) = (V2Store::new(current_index), vec![root]);
-    while let Some(Node { path, modified_index, expire_time, value, children }) = pending.pop() {
+    while let Some(Node { path, created_index, modified_index, expire_time, value, children }) = pending.pop() {
         // Go's zero time, in the year 1, means that the node never expires.
         let expiration = expire_time.and_then(|time| time.parse().ok()).filter(|time| *time > Timestamp::UNIX_EPOCH);
-        store.insert(path, v2_store::Node { value: children.is_none().then_some(value), modified_index, expiration });
+        store.insert(
+            path,
+            v2_store::Node { value: children.is_none().then_some(value), created_index, modified_index, expiration },
+        );
         pending.extend(children.into_iter().flat_map(BTreeMap::into_values));
     }
     Some((cluster, store))
 }
 
-pub fn write(layout: &Layout, position: Position, cluster: &Cluster, release: Release) -> Result<(), Error> {
-    let data = to_raft(position, cluster, Some(release)).encode_to_vec();
+pub fn write(
+    layout: &Layout,
+    position: Position,
+    cluster: &Cluster,
+    state: &MixedState,
+    release: Release,
+) -> Result<(), Error> {
+    let data = to_raft(position, cluster, state, Some(release)).encode_to_vec();
     let file = snappb::Snapshot { crc: Some(crc32c_append(0, &data)), data: Some(data.into()) };
     layout.files().write(&path(&layout.snap_dir(), position), &file.encode_to_vec())
 }
 
 /// `release` is the cluster version, if the cluster has one.
-pub(crate) fn to_raft(position: Position, cluster: &Cluster, release: Option<Release>) -> raftpb::Snapshot {
+pub(crate) fn to_raft(
+    position: Position,
+    cluster: &Cluster,
+    state: &MixedState,
+    release: Option<Release>,
+) -> raftpb::Snapshot {
     let mut root = Node { path: "/".to_owned(), ..Node::default() };
     root.create(v2_store::KEYS).children = Some(BTreeMap::new());
+    // Parents come first.
+    for (path, node) in state.v2.nodes() {
+        *root.create(path) = Node {
+            path: path.clone(),
+            created_index: node.created_index,
+            modified_index: node.modified_index,
+            expire_time: node.expiration.map(|time| time.to_string()),
+            value: node.value.clone().unwrap_or_default(),
+            children: node.value.is_none().then(BTreeMap::new),
+        };
+    }
     if let Some(release) = release {
         root.create(v2_store::VERSION).value = release.version();
     }
-    for Member { id, peer_urls, is_learner, name, client_urls } in cluster.members.values() {
+    for Member { id, peer_urls, is_learner, name, client_urls } in state.listed(cluster).members.values() {
         let node = root.create(&format!("{}{id:x}", v2_store::MEMBERS));
         node.create("raftAttributes").value = json!({"peerURLs": peer_urls, "isLearner": is_learner}).to_string();
         node.create("attributes").value = json!({"name": name, "clientURLs": client_urls}).to_string();
@@ -106,7 +132,7 @@ pub(crate) fn to_raft(position: Position, cluster: &Cluster, release: Option<Rel
     let ConfState { voters, learners, .. } = cluster.conf_state();
     let conf_state = Some(raftpb::ConfState { voters, learners, auto_leave: Some(false), ..Default::default() });
     let metadata = raftpb::SnapshotMetadata { conf_state, index: Some(position.index), term: Some(position.term) };
-    let document = json!(Document { root, current_index: 0 }).to_string();
+    let document = json!(Document { root, current_index: state.v2.index }).to_string();
     raftpb::Snapshot { data: Some(document.into()), metadata: Some(metadata) }
 }
 

@@ -5,12 +5,13 @@ use quorate_store::{Bucket, Store};
 use super::target::Target;
 use crate::etcd::database::{CLUSTER_VERSION, DatabaseWriter, STORAGE_VERSION, member_rows};
 use crate::etcd::{Cluster, Release};
-use crate::{Error, Layout};
+use crate::{Error, Layout, MixedState};
 
 /// Writes the database durably. Returns `cluster` with the store's removed members added.
 pub fn write(
     store: &Store,
     mut cluster: Cluster,
+    mixed: &MixedState,
     target: Target,
     layout: &Layout,
     progress: &mut dyn FnMut(u64),
@@ -25,7 +26,7 @@ pub fn write(
     let version = target.cluster_version.version();
     put(Bucket::Cluster, CLUSTER_VERSION, version.as_bytes())?;
     let exported = store.export(
-        |_| member_rows(&cluster),
+        |_| member_rows(&cluster, mixed),
         |bucket, key, value| match (bucket, key) {
             (Bucket::Cluster, CLUSTER_VERSION) => Ok(()),
             // The other rows are the policy and a downgrade in progress. They end if all members are converted.

@@ -12,8 +12,8 @@ use quorate_store::apply::{self, Payload};
 use quorate_store::policy::EXEMPT_PREFIX;
 use quorate_wal::{Entry, EntryKind, Wal};
 
-use crate::Error;
 use crate::etcd::cluster::decode_membership;
+use crate::{Error, FINALIZE_INTENT};
 
 const CHUNK_BYTES: usize = 8 << 20;
 
@@ -81,6 +81,16 @@ fn suits_etcd(payload: &Payload) -> bool {
     request.cluster_version_set.is_none()
         && request.downgrade_info_set.is_none()
         && request.cluster_member_attr_set.is_none()
+}
+
+/// Fails if another member may have a finalize entry that can still be committed. `is_finalizing` is as of `applied`.
+pub fn check_no_finalize_intent(wal: &Wal, mut is_finalizing: bool, applied: u64, last: u64) -> Result<(), Error> {
+    for_each(wal, applied, last, |Entry { position, data, .. }| {
+        let is_withdrawn = data.is_empty() && position.index <= wal.commit_index();
+        is_finalizing = is_finalizing && !is_withdrawn || data == FINALIZE_INTENT;
+        Ok(())
+    })?;
+    if is_finalizing { Err(Error::Finalizing) } else { Ok(()) }
 }
 
 /// Passes a mixed member's entries after `applied` to `each`, unchanged. Returns an index that they prove committed.

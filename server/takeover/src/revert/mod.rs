@@ -23,7 +23,7 @@ use crate::etcd::database::Database;
 use crate::etcd::{Cluster, Release, snap};
 use crate::import::lock_etcd_database;
 use crate::segment::{SegmentWriter, hard_state};
-use crate::{Error, Layout, Space, commit, files};
+use crate::{Error, Layout, MixedState, Space, commit, files};
 
 #[derive(Debug)]
 pub enum RevertOutcome {
@@ -132,7 +132,10 @@ fn stage(
     // Rows don't fill bbolt's pages: a leaf that is a little larger than a page takes two.
     Space::measure(layout, 2 * total_bytes, SEGMENT_BYTES)?.iter().try_for_each(Space::check)?;
     let mut segment = SegmentWriter::create(layout, identity, applied, cluster.conf_state())?;
+    let mut mixed = MixedState::default();
     if target.is_mixed {
+        mixed = store.with_export_view(MixedState::load)?;
+        log::check_no_finalize_intent(&wal, mixed.is_finalizing, applied.index, last.index)?;
         let committed = log::copy(&wal, applied.index, last.index, |entry| segment.append(entry))?;
         saved.commit = saved.commit.max(committed).min(last.index);
     } else if last != applied {
@@ -142,8 +145,8 @@ fn stage(
     }
     let state = hard_state(saved, identity.member_id, applied, last);
     segment.finish(state)?;
-    let cluster = export::write(&store, cluster, target, layout, &mut |bytes| progress(bytes, total_bytes))?;
-    snap::write(layout, applied, &cluster, target.cluster_version)?;
+    let cluster = export::write(&store, cluster, &mixed, target, layout, &mut |bytes| progress(bytes, total_bytes))?;
+    snap::write(layout, applied, &cluster, &mixed, target.cluster_version)?;
     let (uncommitted_entries, learners) = (last.index.saturating_sub(state.commit), cluster.conf_state().learners);
     let (Target { release: target, is_mixed, .. }, revision) = (target, store.revision());
     let outcome = RevertOutcome::Converted { identity, target, is_mixed, revision, uncommitted_entries, learners };
@@ -198,7 +201,7 @@ mod tests {
     use quorate_format::wal::Record;
     use quorate_member::marker;
     use quorate_member::takeover::TakeoverState;
-    use quorate_proto::served::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
+    use quorate_proto::served::etcdserverpb::{AlarmRequest, InternalRaftRequest, LeaseGrantRequest};
 
     use super::*;
     use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, power, put, request, state};
@@ -282,6 +285,19 @@ mod tests {
         assert!(matches!(refusal(None), Error::Finalizing));
         assert!(matches!(refusal(Some(Position::new(2, 5))), Error::Finalizing));
         assert!(matches!(refusal(Some(Position::new(1, 1))), Error::NoTarget));
+    }
+
+    #[test]
+    fn finalize_intent_prevents_revert_until_blank_entry_is_committed() {
+        let alarm = Some(AlarmRequest { member_id: 1, ..Default::default() });
+        let intent = request(2, 2, &InternalRaftRequest { id: 1, alarm, ..Default::default() });
+        let blank = request(3, 3, &InternalRaftRequest::default());
+        for commit in 1..=3 {
+            let fixture = Fixture::new("3.6.0", 1, &[intent.clone(), blank.clone(), state(3, 1, commit)]);
+            fixture.import_with(Some(MIXED)).unwrap();
+            let outcome = revert(&fixture.layout, None, &mut |_, _| {});
+            assert!(matches!((commit, outcome), (1 | 2, Err(Error::Finalizing)) | (3, Ok(_))), "{commit}");
+        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::member::process::Components;
 use crate::world::World;
 
 /// Consecutive seeds take these scripts in turn.
-pub(super) const SCRIPTS: [Script; 10] = [
+pub(super) const SCRIPTS: [Script; 11] = [
     Script::new("takeover-no-faults", Setup::Takeover, without_faults),
     Script::new("takeover-missed-entry", Setup::Takeover, leave_member_behind),
     Script::new("takeover-lost-leader", Setup::Takeover, depose_leader),
@@ -32,6 +32,7 @@ pub(super) const SCRIPTS: [Script; 10] = [
     Script::new("takeover-slow-votes", Setup::Takeover, slow_votes::change_member_and_fail_over),
     Script::new("takeover-stalled-store", Setup::Takeover, stalled_store::stall_leader_then_all),
     Script::new("takeover-stalled-wal", Setup::Takeover, stall_leader_wal),
+    Script::new("takeover-missed-intent", Setup::Takeover, miss_intent),
 ];
 const MAX_RTT: Duration = Duration::from_millis(40);
 /// Maximum number of random faults before the finalization.
@@ -225,13 +226,26 @@ fn without_faults(world: &mut World) -> Result<(), String> {
     }
 }
 
-/// Partitions a follower, and finalizes before the others notice. When it returns, the quorum needs it.
+/// A follower that is partitioned after the comparison could return to etcd, so no finalize entry may exist.
+fn miss_intent(world: &mut World) -> Result<(), String> {
+    let (leader, followers) = world.leader_and_followers()?;
+    let others = world.machines_except(followers[0]);
+    world.cluster.partition(&followers[..1], &others);
+    world.finalize_after_comparison(leader)?;
+    match world.stop_at(|world| world.first_at(Step::Appended))? {
+        Some(host) => Err(format!("member {host} has a finalize entry, although another can return to etcd")),
+        None => world.expect_available(leader, "after an attempt to finalize"),
+    }
+}
+
+/// Partitions a follower before the finalize entry reaches it. When it returns, the quorum needs it.
 fn leave_member_behind(world: &mut World) -> Result<(), String> {
     let (leader, followers) = world.leader_and_followers()?;
     let behind = followers[0];
     let others = world.machines_except(behind);
-    world.cluster.partition(&[behind], &others);
     world.finalize_after_comparison(leader)?;
+    world.stop_at(|world| world.first_at(Step::Appended))?;
+    world.cluster.partition(&[behind], &others);
     world.stop_at(|world| world.first_at(Step::Native))?;
     world.run_for_up_to(SECOND)?;
     // Otherwise its connections would deliver the entry after the partition.
@@ -254,9 +268,10 @@ fn leave_member_behind(world: &mut World) -> Result<(), String> {
 fn depose_leader(world: &mut World) -> Result<(), String> {
     let (leader, followers) = world.leader_and_followers()?;
     let reached = world.nemesis.random.below(followers.len() as u64 + 1) as usize;
+    world.finalize_after_comparison(leader)?;
+    world.stop_at(|world| world.first_at(Step::Appended))?;
     world.cluster.partition(&[leader], &followers);
     followers[..reached].iter().for_each(|host| world.cluster.network.set_link(leader, *host, Link::default()));
-    world.finalize_after_comparison(leader)?;
     world.run_for(2 * MAX_RTT)?;
     world.cluster.partition(&[leader], &followers);
     if world.nemesis.random.chance(50) {
