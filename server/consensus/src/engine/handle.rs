@@ -356,6 +356,11 @@ impl Handle {
         channel.map_err(|error| tonic::Status::unavailable(error.to_string()))
     }
 
+    /// Checks that Quorate's own peer protocol reaches another member, also before the takeover is finalized.
+    pub async fn check_reachable(&self, target: u64, peer_urls: &[String]) -> Result<(), tonic::Status> {
+        probe::check_reachable(&self.0.local.transport, target, peer_urls).await
+    }
+
     /// Requests a hash of another member's key history.
     pub async fn peer_hash_kv(&self, target: u64, request: HashKvRequest) -> Result<HashKvResponse, tonic::Status> {
         self.0.local.transport.hash_kv(target, request).await

@@ -115,6 +115,15 @@ pub async fn is_already_running(identity: Identity, peer_urls: &[String], timing
     matches!(probe_peer(&transport, member_id, channel).await, Some(Ok(())))
 }
 
+/// Checks that a new connection carries an RPC to `target`.
+pub async fn check_reachable(transport: &Transport, target: u64, peer_urls: &[String]) -> Result<(), Status> {
+    let channel = transport.open_channel(target, peer_urls, Traffic::Heartbeat, transport.observer.meter(target));
+    let mut client = PresenceClient::new(channel.map_err(|error| Status::unavailable(error.to_string()))?);
+    let response =
+        timeout(transport.timing().inactivity, client.probe(transport.request(target, ProbeRequest {}))).await;
+    response.map_err(|_| Status::deadline_exceeded("no response"))?.map(drop)
+}
+
 /// Release 90d04af5 lacks the probe service and returns a 404 page, which tonic reports as `Internal`.
 fn lacks_probe(status: &Status) -> bool {
     matches!(status.code(), Code::Unimplemented | Code::Internal)

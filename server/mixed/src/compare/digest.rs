@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures::future::join_all;
 use prost::Message;
+use quorate_consensus::Handle;
 use quorate_format::crc32c_append;
 use quorate_machine::background;
 use quorate_proto::authpb::User;
@@ -45,6 +46,9 @@ pub struct Digest {
     /// [`Part::Passwords`] by user, to name those that differ.
     #[serde(default)]
     pub passwords: BTreeMap<String, i64>,
+    /// The members that Quorate's own peer protocol doesn't reach from here, each with the error.
+    #[serde(default)]
+    pub unreachable: BTreeMap<u64, String>,
 }
 
 /// Returns a request that lists the alarms. It has no effect, also when etcd applies it after a revert.
@@ -81,11 +85,14 @@ impl Digests {
         });
     }
 
-    /// Waits up to `timeout` for the marker, and hashes the keys. Returns `None` if a compaction has interfered.
-    pub async fn complete(&self, marker: u64, timeout: Duration) -> io::Result<Option<Digest>> {
+    /// Waits for the marker, probes the peers, and hashes the keys. Returns `None` if a compaction has interfered.
+    pub async fn complete(&self, marker: u64, raft: &Handle) -> io::Result<Option<Digest>> {
         let find = |all: &VecDeque<(u64, Digest)>| all.iter().find(|(id, _)| *id == marker).cloned();
-        let _ = tokio::time::timeout(timeout, self.recorded.subscribe().wait_for(|all| find(all).is_some())).await;
+        let _ =
+            tokio::time::timeout(raft.request_timeout(), self.recorded.subscribe().wait_for(|all| find(all).is_some()))
+                .await;
         let (_, digest) = find(&self.recorded.borrow()).ok_or_else(|| io::Error::other("it lags behind the leader"))?;
+        let digest = Digest { unreachable: unreachable_peers(raft).await, ..digest };
         let (store, guard) = (self.store.clone(), self.hashing.clone().lock_owned().await);
         let hashed = background::run("hash", move || {
             let _guard = guard;
@@ -93,6 +100,15 @@ impl Digests {
         });
         hashed.await?.map_err(io::Error::other)
     }
+}
+
+async fn unreachable_peers(raft: &Handle) -> BTreeMap<u64, String> {
+    let peers = raft.status().members.into_iter().filter(|member| member.id != raft.identity().member_id);
+    let probes = peers.map(|peer| async move {
+        let error = raft.check_reachable(peer.id, &peer.peer_urls).await.err()?;
+        Some((peer.id, error.message().to_owned()))
+    });
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 impl Digest {
@@ -123,7 +139,7 @@ impl Digest {
             (Part::Voters, hash(cluster.conf_state().voters.into_iter().map(u64::to_be_bytes))),
         ];
         let passwords = users().map(|user| (user.name.escape_ascii().to_string(), hash([&user.password]))).collect();
-        Self { revision, hashed_after: 0, parts: parts.into(), passwords }
+        Self { revision, hashed_after: 0, parts: parts.into(), passwords, unreachable: BTreeMap::new() }
     }
 
     fn with_keys(mut self, store: &Store) -> Result<Option<Self>, store::Error> {

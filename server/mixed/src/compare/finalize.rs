@@ -45,6 +45,7 @@ pub async fn obstacles(engine: &MixedEngine, raft: &Handle) -> Result<Vec<String
                 Err(error) => obstacles.push(describe_failure(&name(&status, member.id), &error)),
             }
         }
+        obstacles.extend(describe_unreachable(&status, &digests));
         if !obstacles.is_empty() {
             return Ok(obstacles);
         }
@@ -61,10 +62,10 @@ pub async fn obstacles(engine: &MixedEngine, raft: &Handle) -> Result<Vec<String
 
 async fn fetch(engine: &MixedEngine, raft: &Handle, id: u64, marker: u64) -> Result<Option<Digest>, rafthttp::Error> {
     if id == raft.identity().member_id {
-        return Ok(engine.digests.complete(marker, raft.request_timeout()).await?);
+        return Ok(engine.digests.complete(marker, raft).await?);
     }
-    // The peer waits one request timeout for the marker.
-    let timeout = 2 * raft.request_timeout() + max_hash_time(&engine.store);
+    // The peer waits one request timeout for the marker, and then for its probes.
+    let timeout = 2 * raft.request_timeout() + engine.timing.inactivity + max_hash_time(&engine.store);
     tokio::time::timeout(timeout, engine.transport.fetch_digest(id, marker)).await?
 }
 
@@ -76,6 +77,20 @@ fn describe_failure(name: &str, error: &rafthttp::Error) -> String {
         }
         _ => format!("member {name} didn't hash its data ({}), so try again when it is healthy", error_chain(error)),
     }
+}
+
+/// Names each unreachable member once.
+fn describe_unreachable(status: &StatusResponse, digests: &BTreeMap<u64, Digest>) -> Option<String> {
+    let links = digests.iter().flat_map(|(from, digest)| {
+        digest
+            .unreachable
+            .iter()
+            .map(|(to, error)| (to, format!("{} from {} ({error})", name(status, *to), name(status, *from))))
+    });
+    let links = Vec::from_iter(BTreeMap::from_iter(links).into_values()).join(", ");
+    (!links.is_empty()).then(|| {
+        format!("Quorate's peer protocol doesn't reach {links}. It needs HTTP/2, so put any proxy between peers into TCP mode")
+    })
 }
 
 /// Describes how the digests differ. Returns `None` if that is unknown, because a compaction came between the hashes.
@@ -199,7 +214,13 @@ mod tests {
         let digest = |changed: &[Part], hashed_after| {
             let hash = |part| changed.contains(&part).into();
             let passwords = [("app".to_owned(), hash(Part::Passwords)), ("root".to_owned(), 0)].into();
-            Digest { revision: 9, hashed_after, parts: parts.map(|part| (part, hash(part))).into(), passwords }
+            Digest {
+                revision: 9,
+                hashed_after,
+                parts: parts.map(|part| (part, hash(part))).into(),
+                passwords,
+                unreachable: BTreeMap::new(),
+            }
         };
         let digests = [(0xa, digest(&[], 3)), (0xb, digest(&[], 3)), (0xc, digest(changed, hashed_after))].into();
         differences(&status(&[("m0", Server::Quorate)], 0), &digests).map(|found| found.concat())

@@ -1,12 +1,11 @@
 //! Both sides of the request for a member's [`Digest`]. Only Quorate has this route.
 
-use std::time::Duration;
-
 use axum::body::{Body, to_bytes};
 use axum::extract::Path;
 use axum::routing::get;
 use axum::{Json, Router};
 use http::Request;
+use quorate_consensus::Handle;
 
 use super::frame::MESSAGE_BYTES_MAX;
 use super::routes::Sender;
@@ -26,9 +25,9 @@ impl Transport {
     }
 }
 
-pub fn router(transport: Transport, digests: Digests, timeout: Duration) -> Router {
+pub fn router(transport: Transport, digests: Digests, raft: Handle) -> Router {
     let serve = move |_: Sender, Path(marker): Path<u64>| async move {
-        digests.complete(marker, timeout).await.map(Json).map_err(Error::from)
+        digests.complete(marker, &raft).await.map(Json).map_err(Error::from)
     };
     Router::new().route(&format!("{PATH}/{{marker}}"), get(serve)).with_state(transport)
 }

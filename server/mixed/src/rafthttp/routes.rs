@@ -29,7 +29,7 @@ pub const PROBING_PATH: &str = "/raft/probing";
 
 impl Transport {
     pub fn router(&self, raft: Handle, lessor: Lessor, digests: Digests) -> Router {
-        let digest = digest::router(self.clone(), digests, raft.request_timeout());
+        let digest = digest::router(self.clone(), digests, raft.clone());
         self.router_with(forward::router(raft, lessor, self.0.local.options.store.clone()).merge(digest))
     }
 
