@@ -59,6 +59,16 @@ pub enum Error {
     Snapshot(#[from] snapshot::Error),
 }
 
+impl Error {
+    pub fn is_out_of_space(&self) -> bool {
+        match self {
+            Self::File(error) => quorate_machine::full_disk::is_out_of_space(error),
+            Self::Snapshot(error) => error.is_out_of_space(),
+            _ => false,
+        }
+    }
+}
+
 impl From<Elapsed> for Error {
     fn from(_: Elapsed) -> Self {
         Self::Timeout

@@ -1,5 +1,7 @@
 //! This member's side of all connections.
 
+use std::sync::atomic::AtomicBool;
+
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use quorate_consensus::CLUSTER_ID_HEADER;
@@ -27,6 +29,7 @@ pub struct Local {
     pub stop: CancellationToken,
     pub refusal_warnings: Throttle,
     pub has_full_disk: watch::Sender<bool>,
+    pub lacks_snapshot_space: AtomicBool,
     /// Empty until this member has applied its own addition.
     urls: Mutex<String>,
 }
@@ -46,6 +49,7 @@ impl Local {
             stop: CancellationToken::new(),
             refusal_warnings: Throttle::default(),
             has_full_disk: watch::Sender::new(false),
+            lacks_snapshot_space: AtomicBool::new(false),
             urls: Mutex::default(),
         }
     }

@@ -7,7 +7,7 @@
 //! - [`peer`]: the state and the tasks for one peer. [`client`] has its connections, and [`queue`] its unsent messages.
 //! - [`routes`]: the handlers. [`stream`], [`frame`]: the encoding of streams.
 //! - [`snapshot`], [`forward`]: both sides of snapshot transfers, and of the requests that only the leader serves.
-//! - [`digest`]: the comparison before a finalization.
+//! - [`digest`]: the comparison before a finalization. [`space`]: a snapshot that doesn't fit.
 
 mod client;
 mod digest;
@@ -19,6 +19,7 @@ mod peer;
 mod queue;
 mod routes;
 mod snapshot;
+mod space;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -43,7 +44,7 @@ use self::peer::Peer;
 pub use self::routes::finalized_router;
 pub use self::snapshot::ReceivedSnapshot;
 use self::stream::Stream;
-use crate::message::Message;
+use crate::message::{Kind, Message};
 
 /// With this many peers, senders that aren't known members are refused.
 const PEERS_MAX: usize = 128;
@@ -129,7 +130,10 @@ impl Transport {
 
     /// Never blocks, and may drop the message.
     pub fn send(&self, message: Message) {
-        if !self.is_muted()
+        let is_paused = matches!(message.kind(), Kind::HeartbeatResp | Kind::AppResp)
+            && self.0.local.lacks_snapshot_space.load(Ordering::Relaxed);
+        if !is_paused
+            && !self.is_muted()
             && let Ok(peer) = self.peer(message.to)
         {
             peer.send(message);

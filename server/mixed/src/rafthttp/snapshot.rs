@@ -151,6 +151,7 @@ pub async fn receive(State(transport): State<Transport>, sender: Sender, body: B
     let cancel = peer.stop.child_token();
     *transport.0.incoming_snapshot.lock() = Some(cancel.clone().drop_guard());
     tracing::info!(remote_snapshot_sender_id = from, incoming_snapshot_index = index, "receiving database snapshot");
+    let free_bytes = local.free_bytes().await;
     match cancel.run_until_cancelled(import(&sender, &message, reader)).await.unwrap_or(Err(Error::Cancelled)) {
         Ok(received) => {
             tracing::info!(
@@ -159,6 +160,7 @@ pub async fn receive(State(transport): State<Transport>, sender: Sender, body: B
                 "received and saved database snapshot"
             );
             transfer.succeeded();
+            local.lacks_snapshot_space.store(false, Ordering::Relaxed);
             local.report(Event::Snapshot(message, Box::new(received))).await;
             Ok(StatusCode::NO_CONTENT)
         }
@@ -169,6 +171,9 @@ pub async fn receive(State(transport): State<Transport>, sender: Sender, body: B
         Err(failure) => {
             let error = error_chain(&failure);
             tracing::warn!(remote_snapshot_sender_id = from, error, "failed to save incoming database snapshot");
+            if failure.is_out_of_space() {
+                local.clone().pause_snapshots(free_bytes);
+            }
             Err(failure)
         }
     }
