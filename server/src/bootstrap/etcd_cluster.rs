@@ -26,6 +26,8 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration
 /// How long an unidentified peer delays a native import. It is bounded, because a proxy may accept the
 /// connections of a member that is down.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a restored quorum waits for the other members. A snapshot doesn't show whether any will run etcd.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The cluster of a data directory that is being imported.
 pub struct EtcdCluster<'a> {
@@ -102,8 +104,12 @@ impl<'a> EtcdCluster<'a> {
             let ready: Vec<u64> = ready.map(|(member, _)| member.id).collect();
             let has_quorum = ListedMember::are_quorum(&self.members, &ready);
             quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
-            let may_be_mixed = protocols.is_empty() && states.contains(&PeerState::Unidentified);
-            if quorum_since.is_some_and(|since| !may_be_mixed || since.elapsed() > IDENTIFY_TIMEOUT) {
+            let delay = match protocols.is_empty() {
+                true if states.contains(&PeerState::Unidentified) => IDENTIFY_TIMEOUT,
+                true if states.contains(&PeerState::Absent) && !source.has_run() => RESTORE_TIMEOUT,
+                _ => Duration::ZERO,
+            };
+            if quorum_since.is_some_and(|since| since.elapsed() >= delay) {
                 return Ok(None);
             }
             if warnings.allows() {

@@ -64,7 +64,7 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
     }
     let cluster = bootstrap::EtcdCluster::new(config, dial, source.identity, source.cluster().clone());
     let mut takeover = sockets.serve_peers_during(anonymous, cluster.find_takeover(source)).await?;
-    if takeover.is_none() && source.has_run() && source.cluster().members.len() > 1 {
+    if takeover.is_none() && source.cluster().members.len() > 1 {
         takeover = sockets.serve_peers_during(ProcessId::new(source.identity), cluster.wait_for_peers(source)).await?;
     }
     Ok(import.complete(takeover)?)
