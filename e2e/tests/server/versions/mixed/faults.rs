@@ -89,8 +89,7 @@ impl Nemesis {
         let links = cluster.link_all().await.unwrap();
         // etcd 3.5 ignores this variable, but would reject the flag.
         (0..size).for_each(|at| cluster.member(at).environment("ETCD_SNAPSHOT_CATCHUP_ENTRIES", "50"));
-        let flags = ["--snapshot-count=100", "--strict-reconfig-check=false"];
-        let mut mixed = Mixed::new(release, cluster).bootstrap(size, &flags).await;
+        let mut mixed = Mixed::new(release, cluster).bootstrap(size, &["--snapshot-count=100"]).await;
         for at in 0..quorates {
             mixed.kill(at);
             mixed.swap(at, Quorate).await;

@@ -61,7 +61,7 @@ async fn etcd_3_7_members_are_replaced_under_load() {
 #[tokio::test]
 #[ignore = "needs history"]
 async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
-    let mut migration = Migration::start("3.7", &[]).await;
+    let mut migration = Migration::start("3.7").await;
     for at in 0..2 {
         let mixed = &mut migration.mixed;
         mixed.terminate(at).await;
@@ -95,7 +95,7 @@ async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
 }
 
 async fn swap_in_place(release: &'static str) {
-    let mut migration = Migration::start(release, &[]).await;
+    let mut migration = Migration::start(release).await;
     migration.swap_all(Quorate).await;
     migration.swap_all(Upstream).await;
     (0..3).for_each(|at| migration.mixed.cluster.member(at).flag(LONG_ELECTION_TIMEOUT));
@@ -104,8 +104,7 @@ async fn swap_in_place(release: &'static str) {
 }
 
 async fn add_and_remove(release: &'static str) {
-    // The strict check would delay each change by five seconds.
-    let mut migration = Migration::start(release, &["--strict-reconfig-check=false"]).await;
+    let mut migration = Migration::start(release).await;
     (0..4).for_each(|at| migration.mixed.cluster.member(at).flag(LONG_ELECTION_TIMEOUT));
     for old in 0..3 {
         migration.replace(old, Quorate).await;
@@ -126,14 +125,14 @@ struct Migration {
 }
 
 impl Migration {
-    async fn start(release: &'static str, flags: &[&str]) -> Self {
+    async fn start(release: &'static str) -> Self {
         // With the corruption check, as under kubeadm, etcd exits at its start if its hash differs from a peer's.
         let by_release: &[&str] = match release {
             // etcd 3.5 may read a stale user if several users change in one batch.
             "3.5" => &["--experimental-initial-corrupt-check", "--backend-batch-limit=1"],
             _ => &["--feature-gates=InitialCorruptCheck=true"],
         };
-        let flags = [&["--snapshot-count=100", "--bcrypt-cost=4"], by_release, flags].concat();
+        let flags = [&["--snapshot-count=100", "--bcrypt-cost=4"][..], by_release].concat();
         let mixed = Mixed::start_secured(release, 3, &flags).await;
         let mut root = mixed.leader_client().await;
         enable_auth(&mut root).await;
