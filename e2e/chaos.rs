@@ -41,6 +41,7 @@ async fn main() -> ExitCode {
 }
 
 fn run(Arguments { trial, search, server, output }: Arguments) -> Result<u8, Error> {
+    search.validate()?;
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Unexpected {
             what: "trials need loop devices and cgroups".into(),

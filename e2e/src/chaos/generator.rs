@@ -22,9 +22,14 @@ impl Generator {
         Self { random: StdRng::seed_from_u64(seed), tries: all_pairs().map(|pair| (pair, 0)).collect() }
     }
 
-    pub fn trial(&mut self) -> Trial {
+    /// The trial has one of the `wanted` words, unless they all conflict with its faults.
+    pub fn trial(&mut self, wanted: &[Word]) -> Trial {
         let mut trial = self.faults();
         pairs(&trial).for_each(|pair| *self.tries.entry(pair).or_default() += 1);
+        if !trial.has_any(wanted) {
+            let possible: Vec<Word> = wanted.iter().copied().filter(|&word| trial.conflict(word).is_none()).collect();
+            trial.0.extend(possible.choose(&mut self.random).copied());
+        }
         if self.random.random_bool(0.2) {
             let event = Event::value_variants().choose(&mut self.random).copied().map(Word::from);
             trial.0.extend(event.filter(|&event| trial.conflict(event).is_none()));
@@ -83,15 +88,24 @@ mod tests {
     fn each_trial_covers_a_new_pair_until_all_are_covered() {
         let (mut generator, mut untried) = (Generator::new(1), all_pairs().collect::<BTreeSet<_>>());
         while !untried.is_empty() {
-            let trial = generator.trial();
+            let trial = generator.trial(&[]);
             assert_ne!(pairs(&trial).filter(|pair| untried.remove(pair)).count(), 0, "{trial}");
+        }
+    }
+
+    #[test]
+    fn every_trial_has_a_wanted_word() {
+        let wanted = ["mixed", "etcd-leader", "unfinalized"].map(|name| name.parse::<Word>().unwrap());
+        let mut generator = Generator::new(3);
+        for trial in (0..200).map(|_| generator.trial(&wanted)) {
+            assert!(trial.is_mixed() && trial.to_string().parse::<Trial>().is_ok(), "{trial}");
         }
     }
 
     #[test]
     fn trials_use_every_word_and_are_replayed_from_their_text() {
         let mut generator = Generator::new(2);
-        let trials: Vec<Trial> = (0..200).map(|_| generator.trial()).collect();
+        let trials: Vec<Trial> = (0..200).map(|_| generator.trial(&[])).collect();
         trials.iter().for_each(|trial| assert_eq!(trial.to_string().parse().as_ref(), Ok(trial)));
         Word::all().for_each(|word| assert!(trials.iter().any(|trial| trial.has(word)), "{word}"));
     }

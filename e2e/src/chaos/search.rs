@@ -10,6 +10,7 @@ use super::compare::{Differences, Symptom};
 use super::generator::{self, Generator, Pair};
 use super::side_by_side::SideBySide;
 use super::trial::{Trial, Word};
+use crate::Error;
 
 /// How often a difference must show again.
 const REPEATS: usize = 4;
@@ -28,12 +29,27 @@ pub struct Options {
     /// How many trials run at once [default: three for each CPU, at most 8].
     #[arg(long)]
     jobs: Option<NonZero<usize>>,
+    /// Puts at least one of these words into each new trial.
+    #[arg(long, value_name = "WORDS", value_delimiter = ',')]
+    with: Vec<Word>,
     /// Leaves these words out of all trials.
     #[arg(long, value_name = "WORDS", value_delimiter = ',')]
     without: Vec<Word>,
     /// Reports each difference, without repeating or reducing its trial.
     #[arg(long)]
     no_repeat: bool,
+}
+
+impl Options {
+    /// Returns an error if `--without` removes a word of `--with`.
+    pub fn validate(&self) -> Result<(), Error> {
+        let Some(word) = self.with.iter().find(|&&word| !self.allows(word)) else { return Ok(()) };
+        Err(Error::Unexpected { what: format!("--with {word}"), detail: "--without excludes it".into() })
+    }
+
+    fn allows(&self, word: Word) -> bool {
+        self.without.iter().all(|&out| word != out && word.needs() != Some(out))
+    }
 }
 
 pub struct Search<'a> {
@@ -96,8 +112,11 @@ impl<'a> Search<'a> {
     }
 
     fn explore(&self) {
-        let mut trial = self.state.lock().generator.trial();
-        trial.0.retain(|word| self.options.without.iter().all(|out| word != out && word.needs() != Some(*out)));
+        let mut trial = self.state.lock().generator.trial(&self.options.with);
+        trial.0.retain(|&word| self.options.allows(word));
+        if !self.options.with.is_empty() && !trial.has_any(&self.options.with) {
+            return;
+        }
         let Some(differences) = self.differences(&trial) else { return };
         self.log(&format!("{trial}: {}", differences.values().next().map_or("ok", String::as_str)));
         let mut state = self.state.lock();

@@ -159,6 +159,10 @@ impl Trial {
         self.0.iter().any(|own| *own == word || own.needs() == Some(word))
     }
 
+    pub(super) fn has_any(&self, words: &[Word]) -> bool {
+        words.iter().any(|&word| self.has(word))
+    }
+
     pub(super) fn conditions(&self) -> impl Iterator<Item = Condition> {
         self.0.iter().filter_map(|word| if let Word::Condition(condition) = word { Some(*condition) } else { None })
     }
