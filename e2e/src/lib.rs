@@ -2,7 +2,7 @@
 //!
 //! - [`binaries`], [`port`], [`process`], [`wait`]: find, start and wait for processes.
 //! - [`member`], [`cluster`], [`tls_cluster`], [`certs`]: members of our server or of upstream's, with or without TLS.
-//! - [`client`]: command-line tools, HTTP, a browser and Prometheus.
+//! - [`client`]: command-line tools, etcd's Go client, HTTP, a browser and Prometheus.
 //! - [`environment`]: networks, disks and root directories that a test controls.
 //! - [`kubernetes`]: a kube-apiserver, or a whole Kubernetes cluster with nodes.
 //! - [`history`]: checks that a cluster is strictly serializable.

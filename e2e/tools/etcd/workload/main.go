@@ -2,6 +2,8 @@
 //
 // The program connects, prints "Ready", and starts at the first line on stdin. It prints each result as a line of JSON.
 // When stdin closes, it completes the history and exits.
+//
+// With -serial, it is the load of migration tests instead, and runs until it is killed.
 package main
 
 import (
@@ -28,12 +30,21 @@ const setUpTimeout = time.Minute
 var (
 	urls     = flag.String("endpoints", "", "client URLs of the voters, separated by commas")
 	caFile   = flag.String("cacert", "", "the CA, if the URLs use TLS")
+	certFile = flag.String("cert", "", "the client certificate, if the members require one")
+	keyFile  = flag.String("key", "", "its key")
+	serial   = flag.Int("serial", 0, "runs only this many clients, which each send one request at a time")
 	password = flag.String("password", "", "root's password, if authentication is enabled")
 )
 
 func main() {
 	flag.Parse()
 	endpoints := strings.Split(*urls, ",")
+	if *serial > 0 {
+		for number := range *serial {
+			go sendSerially(number, connect(endpoints))
+		}
+		select {}
+	}
 	all := connect(endpoints)
 	history := &history{}
 	probes := history.probes("all", all)
@@ -105,7 +116,7 @@ func tlsConfig() *tls.Config {
 	if *caFile == "" {
 		return nil
 	}
-	return must(transport.TLSInfo{TrustedCAFile: *caFile}.ClientConfig())
+	return must(transport.TLSInfo{TrustedCAFile: *caFile, CertFile: *certFile, KeyFile: *keyFile}.ClientConfig())
 }
 
 // retry repeats a request that isn't measured, and exits if it never succeeds.
