@@ -21,7 +21,6 @@ mod operator_marks;
 mod operator_scale;
 mod report;
 mod restore;
-mod rolling_swap;
 mod side_by_side;
 mod soak;
 mod surface_marks;
@@ -67,16 +66,17 @@ enum Bench {
     #[command(name = "large-answers")]
     LargeResponses(large_responses::Arguments),
     LargeStore(large_store::Arguments),
+    LargeSwap(takeover::large_swap::Arguments),
     Leases(leases::Arguments),
     LowRate(low_rate::Arguments),
     MemoryLimit(memory_limit::Arguments),
     OperatorMarks(operator_marks::Arguments),
     OperatorScale(operator_scale::Arguments),
     Restore(restore::Arguments),
-    RollingSwap(rolling_swap::Arguments),
+    RollingSwap(takeover::rolling_swap::Arguments),
     SideBySide(side_by_side::Arguments),
     Soak(soak::Arguments),
-    Takeover(takeover::Arguments),
+    Takeover(takeover::import::Arguments),
     Tenants(tenants::Arguments),
     SurfaceMarks(surface_marks::Arguments),
 }
@@ -113,6 +113,7 @@ impl Bench {
             | Self::Kubernetes(_)
             | Self::LargeResponses(_)
             | Self::LargeStore(_)
+            | Self::LargeSwap(_)
             | Self::Leases(_)
             | Self::LowRate(_)
             | Self::MemoryLimit(_)
@@ -159,15 +160,16 @@ impl Bench {
             Self::Kubernetes(arguments) => kubernetes::measure(&arguments).await,
             Self::LargeResponses(arguments) => large_responses::measure(&arguments).await,
             Self::LargeStore(arguments) => large_store::measure(&arguments).await,
+            Self::LargeSwap(arguments) => takeover::large_swap::measure(&arguments).await,
             Self::Leases(arguments) => leases::measure(&arguments).await,
             Self::LowRate(arguments) => low_rate::measure(&arguments).await,
             Self::MemoryLimit(arguments) => memory_limit::measure(&arguments).await,
             Self::OperatorMarks(arguments) => operator_marks::measure(&arguments).await,
             Self::OperatorScale(arguments) => operator_scale::measure(&arguments).await,
-            Self::Takeover(arguments) => takeover::measure(&arguments).await,
+            Self::Takeover(arguments) => takeover::import::measure(&arguments).await,
             Self::Tenants(arguments) => tenants::measure(&arguments).await,
             Self::Restore(arguments) => restore::measure(&arguments).await,
-            Self::RollingSwap(arguments) => rolling_swap::measure(&arguments).await,
+            Self::RollingSwap(arguments) => takeover::rolling_swap::measure(&arguments).await,
             Self::SideBySide(arguments) => {
                 side_by_side::measure(&arguments, &PUTS_AND_RANGES, "A request is a put or a range.").await
             }
