@@ -36,8 +36,8 @@ test: override GROUPS := $(or $(GROUPS),in-process simulation-basic processes-ba
 test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
 # One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store,
-# soak, capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale, backup-marks and
-# memory-limit.
+# soak, capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale, backup-marks,
+# takeover, rolling-swap, large-swap and memory-limit.
 BENCH ?= side-by-side
 POD_BENCHES = operator-% backup-% memory-limit
 
@@ -96,7 +96,7 @@ docs:
 	@echo Open bin/docs/index.html
 
 pictures:
-	@$(NEED) processes
+	@$(NEED) e2e-extra
 	@$(XTASK) tools etcd
 	@cargo build --workspace
 	@QUORATE_WRITE_SCREENSHOTS=1 cargo test --workspace --test server console:: -- --include-ignored
@@ -135,7 +135,7 @@ publish:
 # Benchmarks measure the binaries of a release.
 bench: export QUORATE_BIN = $(CURDIR)/bin
 bench: pgo
-	@$(NEED) processes kubernetes
+	@$(NEED) e2e-extra kubernetes
 	@$(XTASK) build etcdctl etcdutl quorate-backup quorate-operator kubectl-quorate
 	@$(XTASK) tools $(if $(filter $(POD_BENCHES),$(BENCH)),,etcd etcd-tools $(filter kubernetes,$(BENCH)))
 	@$(if $(filter $(POD_BENCHES),$(BENCH)),$(XTASK) images)

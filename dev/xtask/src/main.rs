@@ -31,7 +31,7 @@ use build::Build;
 use clap::{Parser, Subcommand};
 use paths::Paths;
 use pgo::Profiles;
-use prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
+use prerequisite::{azurite, clients, debian, earlier, images, python, tools};
 use run::Failure;
 
 #[derive(Parser)]
@@ -59,8 +59,8 @@ enum Task {
         /// Groups to build, such as etcd, helm or kubernetes. All if omitted.
         groups: Vec<String>,
     },
-    /// Builds the test clients for client libraries of other languages, schemathesis and Azurite. Links them in
-    /// bin/clients/ and bin/tools/.
+    /// Builds the test clients for client libraries of other languages, Patroni, schemathesis and Azurite. Links them
+    /// in bin/clients/ and bin/tools/.
     Clients,
     /// Bootstraps a Debian root file system for the tests, and links it in bin/tools/.
     Debian,
@@ -123,7 +123,7 @@ fn perform(task: Task) -> Result<(), Failure> {
         Task::Pgo { profiles } => pgo::build(&paths, &Profiles::read(profiles.as_deref())?),
         Task::Tools { groups } => tools::build(&paths, &groups.iter().map(String::as_str).collect::<Vec<_>>()),
         Task::Clients => {
-            clients::build(&paths).and_then(|()| schemathesis::build(&paths)).and_then(|()| azurite::build(&paths))
+            clients::build(&paths).and_then(|()| python::build(&paths)).and_then(|()| azurite::build(&paths))
         }
         Task::Debian => debian::build(&paths),
         Task::Images => images::build(&paths),

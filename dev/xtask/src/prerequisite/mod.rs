@@ -8,5 +8,5 @@ pub(crate) mod debian;
 pub(crate) mod earlier;
 pub(crate) mod images;
 pub(crate) mod mixin;
-pub(crate) mod schemathesis;
+pub(crate) mod python;
 pub(crate) mod tools;

@@ -10,7 +10,7 @@ use std::process::Command;
 use sha2::{Digest, Sha256};
 
 use crate::paths::Paths;
-use crate::prerequisite::{clients, conda, debian, mixin};
+use crate::prerequisite::{clients, conda, debian, mixin, python};
 use crate::run::{self, Failure};
 
 /// Tools that are built together.
@@ -61,7 +61,7 @@ const GROUPS: [Group; 14] = [
             ("etcd", "go.etcd.io/etcd/server/v3"),
             ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
             ("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
-            // Our clients for chaos trials.
+            // Our clients for chaos trials and migrations.
             ("workload", "quorate.test/tools/etcd/workload"),
         ],
     },
@@ -105,11 +105,15 @@ const GROUPS: [Group; 14] = [
 ];
 
 /// Builds the named groups, or all groups if `names` is empty, unless the cache has them. Links their tools in
-/// `bin/tools/`.
+/// `bin/tools/`. A Python tool is installed only if it is named.
 pub fn build(paths: &Paths, names: &[&str]) -> Result<(), Failure> {
-    let known: Vec<_> = GROUPS.iter().map(|group| group.name).chain([ETCD_3_4, QUICK_KUBERNETES]).collect();
+    let known: Vec<_> =
+        GROUPS.iter().map(|group| group.name).chain([ETCD_3_4, QUICK_KUBERNETES]).chain(python::TOOLS).collect();
     if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
         return Err(Failure(format!("no group of tools is named {unknown}: choose from {}", known.join(", "))));
+    }
+    for name in python::TOOLS.into_iter().filter(|name| names.contains(name)) {
+        python::install(paths, name)?;
     }
     let is_chosen = |group: &str| names.is_empty() || names.contains(&group);
     if is_chosen(ETCD_3_4) {

@@ -10,7 +10,7 @@ use crate::arch::{self, Arch};
 use crate::build::{self, Build};
 use crate::paths::Paths;
 use crate::pgo::Profiles;
-use crate::prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
+use crate::prerequisite::{azurite, clients, debian, earlier, images, python, tools};
 use crate::release;
 use crate::run::Failure;
 
@@ -166,7 +166,7 @@ impl Group {
             }
             Group::ProcessesExtra | Group::Processes => {
                 clients::build(paths)?;
-                schemathesis::build(paths)?;
+                python::build(paths)?;
                 if needs::is_met(paths, "node")? {
                     azurite::build(paths)?;
                 }
