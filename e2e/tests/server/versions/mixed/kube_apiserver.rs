@@ -1,4 +1,4 @@
-//! Swaps the members under a real kube-apiserver.
+//! Adds a shadow, swaps the members, goes back, swaps again and finalizes, all under a real kube-apiserver.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use serde_json::json;
 use super::{Mixed, retry};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const SHADOW: usize = 3;
 const THINK_TIME: Duration = Duration::from_millis(50);
 
 #[tokio::test]
@@ -22,12 +23,18 @@ async fn kube_apiserver_serves_throughout_rolling_swap() {
     let mut api = ApiServer::start(endpoints, mixed.cluster.dir(), "kube-apiserver", &[]).await.unwrap();
     let created = Cell::new(0);
     let swap = async {
-        for at in 0..3 {
-            mixed.terminate(at).await;
-            assert_serves(&api, &created).await;
-            mixed.swap(at, Flavour::Quorate).await;
-            assert_serves(&api, &created).await;
-            mixed.assert_agreement().await;
+        mixed.add_learner(SHADOW, Flavour::Quorate).await;
+        assert_serves(&api, &created).await;
+        mixed.wait_for_shadow(SHADOW).await;
+        mixed.remove(SHADOW).await;
+        for flavour in [Flavour::Quorate, Flavour::Upstream, Flavour::Quorate] {
+            for at in 0..3 {
+                mixed.terminate(at).await;
+                assert_serves(&api, &created).await;
+                mixed.swap(at, flavour).await;
+                assert_serves(&api, &created).await;
+                mixed.assert_agreement().await;
+            }
         }
         mixed.wait_for_stage(Stage::Ready).await;
         mixed.etcdctl(0, "takeover finalize").await.success().unwrap();

@@ -1,5 +1,6 @@
 //! Tests clusters in which Quorate runs beside etcd 3.5, 3.6 or 3.7.
 
+mod applications;
 mod differential;
 mod faults;
 mod finalize;
@@ -53,6 +54,8 @@ impl Mixed {
         let mut mixed = Self::new(release, Cluster::builder(Flavour::Upstream, voters + 1).prepare_secured().unwrap());
         let mut ca = TestCa::new(mixed.cluster.dir(), "ca").unwrap();
         let [root, server] = ["root", "server"].map(|name| ca.sign(name, &CertSpec::local(name)).unwrap());
+        // For clients with a password. The gateway refuses a certificate with a common name.
+        ca.sign("anonymous", &CertSpec::local("")).unwrap();
         let read = |path: &Path| fs::read(path).unwrap();
         let tls = TlsOptions::new()
             .ca_certificate(Certificate::from_pem(read(&ca.certificate())))
@@ -235,6 +238,15 @@ impl Mixed {
             })
             .await;
         }
+    }
+
+    /// Waits until a shadow member has found its data equal to a peer's.
+    async fn wait_for_shadow(&self, at: usize) {
+        retry("the shadow's comparison", async || match self.status(at).await.comparison {
+            Some(comparison) if comparison.agreed_revision > 0 => Ok(()),
+            other => Err(other),
+        })
+        .await;
     }
 
     /// Asserts that all members run under their IDs, and have the same key history. Works under load, but not with
