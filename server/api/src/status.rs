@@ -222,8 +222,11 @@ pub(crate) fn disk_full() -> Status {
     raft(consensus::Error::DiskFull)
 }
 
-pub fn not_for_learner() -> Status {
-    Status::new(Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
+/// A shadow member may stay for weeks, so it uses the code that makes the client try another member. That is
+/// `Unavailable`, except for the unary calls of etcd's Go client since 3.6, which retries only its own release's code.
+pub fn not_for_learner(is_mixed: bool, is_go_3_6_unary: bool) -> Status {
+    let code = if is_mixed && !is_go_3_6_unary { Code::Unavailable } else { Code::FailedPrecondition };
+    Status::new(code, "etcdserver: rpc not supported for learner")
 }
 
 /// Replaces the code of a status with `Unknown` and keeps the message. etcd's Lock and Election services do this with

@@ -129,7 +129,7 @@ impl Client {
     pub async fn has_leader(&mut self, deadline: Instant) -> Option<bool> {
         match self.attempt_until(&MemberListRequest { linearizable: false }, true, deadline).await {
             Err(error) if error.is_no_leader() => Some(false),
-            Err(error) if error.is_transient() => None,
+            Err(error) if error.is_transient() && !error.is_from_learner() => None,
             Ok(_) | Err(_) => Some(true),
         }
     }

@@ -67,17 +67,25 @@ impl Error {
         matches!(self, Self::Status(status) if status.code() == Code::Unavailable)
     }
 
-    /// Returns whether the member can't serve requests because of its own data or disk, so that only another member can
-    /// help.
+    /// Returns whether the member can't serve requests because of its own data, disk or role, so that only another
+    /// member can help.
     pub(crate) fn is_member_local_fault(&self) -> bool {
         // Quorate's errors contain "this member" when its disk is full or it is waiting to be replaced.
-        self.is_unavailable() && self.message().is_some_and(|text| text.contains("this member"))
+        self.is_unavailable()
+            && (self.is_from_learner() || self.message().is_some_and(|text| text.contains("this member")))
     }
 
-    /// Returns whether the member rejected the RPC before executing it, because it can't start yet or can't write its
-    /// audit log. Even a write may then be repeated elsewhere.
+    /// Returns whether the member rejected the RPC before executing it, because it is a shadow, can't start yet or
+    /// can't write its audit log. Even a write may then be repeated elsewhere.
     pub(crate) fn is_refused_by_member(&self) -> bool {
-        self.is_unavailable() && self.message().is_some_and(|text| text.starts_with("etcdserver: this member "))
+        self.is_unavailable()
+            && (self.is_from_learner()
+                || self.message().is_some_and(|text| text.starts_with("etcdserver: this member ")))
+    }
+
+    /// Returns whether a learner rejected the RPC. The code depends on the server.
+    pub fn is_from_learner(&self) -> bool {
+        self.message() == Some("etcdserver: rpc not supported for learner")
     }
 
     /// Returns whether the member rejected the RPC because it has no leader.
@@ -134,6 +142,7 @@ impl Error {
     pub fn is_uncertain(&self) -> bool {
         match self {
             Self::Deadline(last) => last.is_none(),
+            _ if self.is_from_learner() => false,
             Self::Status(status) => {
                 matches!(
                     status.code(),

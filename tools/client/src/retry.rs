@@ -56,6 +56,11 @@ mod tests {
     }
 
     #[test]
+    fn shadow_is_tried_only_once() {
+        assert_eq!(attempts(&["etcdserver: rpc not supported for learner"]), (vec![0], 1));
+    }
+
+    #[test]
     fn repeated_rpc_error_is_logged_once() {
         assert_eq!(attempts(&[NO_LEADER]), (vec![0], ATTEMPTS_MAX));
         assert_eq!(attempts(&[FULL, NO_LEADER]), (vec![0, 1], ATTEMPTS_MAX));

@@ -161,7 +161,7 @@ impl Services {
         let streams = rpc.is_some_and(|rpc| rpc.streams);
         let tracker = RpcTracker::start(&self.metrics, rpc, span);
         let admitted = check_timeout(request.headers()).and_then(|()| self.count_version(request.headers(), streams));
-        if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
+        if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers(), streams)) {
             tracker.finish(refused.code());
             return Box::pin(std::future::ready(Ok(refused.into_http())));
         }
@@ -236,13 +236,14 @@ impl Services {
     }
 
     /// Enforces the require-leader header and the restrictions on learners.
-    fn admit(&self, path: &str, headers: &HeaderMap) -> Result<(), Status> {
+    fn admit(&self, path: &str, headers: &HeaderMap, streams: bool) -> Result<(), Status> {
         let raft = self.member.raft();
         if header(headers, "hasleader").is_some_and(|value| value == "true") && raft.leader() == 0 {
             return Err(status::no_leader());
         }
         if raft.is_learner() && !allowed_on_learner(path) {
-            return Err(status::not_for_learner());
+            let is_go_3_6 = auth::Credentials::from_headers(headers, &Extensions::new()).is_go_3_6;
+            return Err(status::not_for_learner(raft.capabilities().etcd_version.is_some(), is_go_3_6 && !streams));
         }
         Ok(())
     }

@@ -19,6 +19,8 @@ pub struct Credentials {
     pub(crate) remote: Remote,
     /// Whether the client requests an exemption from the quotas.
     pub(crate) is_undo: bool,
+    /// Whether the client announces API version 3.6 or newer, as etcd's Go client does.
+    pub(crate) is_go_3_6: bool,
 }
 
 impl Credentials {
@@ -39,6 +41,9 @@ impl Credentials {
             common_name: extensions.get::<CommonName>().map(|name| name.0.clone()),
             remote: extensions.get().cloned().unwrap_or_default(),
             is_undo: header(headers, UNDO_HEADER).is_some(),
+            is_go_3_6: header(headers, "client-api-version").is_some_and(|version| {
+                matches!(version.as_bytes(), [b'3', b'.', b'6'..=b'9', ..] | [b'3', b'.', _, b'0'..=b'9', ..])
+            }),
         }
     }
 

@@ -178,7 +178,8 @@ impl Service {
         check::range(&request)?;
         let _span = traces::child_span("range", || range_attributes(&request));
         if !request.serializable && self.member.raft().is_learner() {
-            return Err(status::not_for_learner());
+            let is_mixed = self.member.raft().capabilities().etcd_version.is_some();
+            return Err(status::not_for_learner(is_mixed, credentials.is_go_3_6));
         }
         let ranged = pin!(self.authorized_range(credentials, &request));
         let describe = || read_timer::describe_range(&request);

@@ -111,11 +111,10 @@ async fn fetch_statuses(
 }
 
 fn voter_failure(error: Error) -> Failure {
-    match error.message() {
-        Some("etcdserver: rpc not supported for learner") => {
-            Failure::error(format!("{error}: add a voter to --endpoints"))
-        }
-        _ => Failure::error(error.explanation()),
+    if error.is_from_learner() {
+        Failure::error(format!("{error}: add a voter to --endpoints"))
+    } else {
+        Failure::error(error.explanation())
     }
 }
 
