@@ -85,6 +85,8 @@ extensions! {
     policy "Policy/Update" UpdateRequest -> UpdateResponse;
     takeover "Takeover/Status" StatusRequest -> StatusResponse, repeatable;
     takeover "Takeover/Finalize" FinalizeRequest -> FinalizeResponse, repeatable;
+    takeover "Inspection/Report" ReportRequest -> ReportResponse, repeatable;
+    takeover "Inspection/Inventory" InventoryRequest -> InventoryResponse, repeatable;
     tenants "Tenants/Get" GetRequest -> GetResponse, repeatable;
     tenants "Tenants/Set" SetRequest -> SetResponse, repeatable;
     tenants "Tenants/Disconnect" DisconnectRequest -> DisconnectResponse;

@@ -311,7 +311,7 @@ impl Member {
             || request.header.is_some() && self.0.store.auth().needs_check_before_proposal();
         let exempt = exemption::applies(self, credentials, &request).then(|| request.clone());
         let outcome = if needs_check {
-            Box::pin(guard::propose(self, request)).await
+            Box::pin(guard::propose(self, credentials, request)).await
         } else {
             self.0.raft.propose(request).await
         };

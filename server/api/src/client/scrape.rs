@@ -38,6 +38,7 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         let members: Vec<u64> = status.members.iter().map(|member| member.id).collect();
         metrics.peers.set_known(local_id, &members);
         metrics.takeover.set(&member.raft().engine().takeover_status(member.raft()));
+        set_counter(&metrics.takeover.tolerated_requests, member.hook().tolerated.total());
 
         let store = member.store();
         let size = store.size();

@@ -21,6 +21,7 @@ use quorate_proto::served::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::served::v3electionpb::election_server::ElectionServer;
 use quorate_proto::served::v3lockpb::lock_server::LockServer;
+use quorate_proto::takeover::inspection_server::InspectionServer;
 use quorate_proto::takeover::takeover_server::TakeoverServer;
 use quorate_proto::tenants::tenants_server::TenantsServer;
 use quorate_telemetry::metrics::Metrics;
@@ -73,6 +74,7 @@ pub struct Services {
     insight: InsightServer<Hooked<insight::Service>>,
     policy: PolicyServer<Hooked<policy::Service>>,
     tenants: TenantsServer<Hooked<policy::Service>>,
+    inspection: InspectionServer<Hooked<takeover::Service>>,
     takeover: TakeoverServer<Hooked<takeover::Service>>,
     /// Router for all requests that aren't gRPC. `None` if there are separate listeners for HTTP.
     http: Option<Router>,
@@ -120,6 +122,7 @@ pub fn services(deps: Dependencies) -> Services {
         insight: hooked!(InsightServer, insight::Service::new(member.clone())),
         policy: hooked!(PolicyServer, policy::Service::new(member.clone())),
         tenants: hooked!(TenantsServer, policy::Service::new(member.clone())),
+        inspection: hooked!(InspectionServer, takeover::Service::new(member.clone())),
         takeover: hooked!(TakeoverServer, takeover::Service::new(member.clone())),
         member,
         http: None,
@@ -216,6 +219,7 @@ impl Services {
             Some("quorate.insight.Insight") => self.insight.clone().call(request),
             Some("quorate.policy.Policy") => self.policy.clone().call(request),
             Some("quorate.tenants.Tenants") => self.tenants.clone().call(request),
+            Some("quorate.takeover.Inspection") => self.inspection.clone().call(request),
             Some("quorate.takeover.Takeover") => self.takeover.clone().call(request),
             _ => {
                 let refused = Status::unimplemented(format!("unknown service {}", service.unwrap_or_default()));
@@ -265,10 +269,10 @@ fn check_timeout(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Returns true if learners serve this method: their own status, snapshots, ranges, Takeover and Insight. `range`
-/// then refuses ranges that aren't serializable.
+/// Returns true if learners serve this method: their own status, snapshots, ranges, Takeover, Inspection and
+/// Insight. `range` then refuses ranges that aren't serializable.
 fn allowed_on_learner(path: &str) -> bool {
     matches!(path, "/etcdserverpb.Maintenance/Status" | "/etcdserverpb.Maintenance/Snapshot" | "/etcdserverpb.KV/Range")
-        || path.starts_with("/quorate.takeover.Takeover/")
+        || path.starts_with("/quorate.takeover.")
         || path.starts_with("/quorate.insight.Insight/")
 }

@@ -19,6 +19,13 @@ use crate::status;
 /// Checks read permission on a watcher's key range and its user's limit, and records its creation.
 struct ReadAuthorizer(Member);
 
+impl ReadAuthorizer {
+    /// Returns the end of the range for which a watcher needs permission.
+    fn checked_end<'a>(&self, range_end: &'a [u8]) -> &'a [u8] {
+        if matches!(range_end, [0]) && !self.0.rules().authorizes_open_watches() { &[] } else { range_end }
+    }
+}
+
 #[tonic::async_trait]
 impl Authorizer for ReadAuthorizer {
     async fn check(&self, caller: &StreamContext, key: &[u8], range_end: &[u8]) -> Result<Admitted, Status> {
@@ -32,7 +39,10 @@ impl Authorizer for ReadAuthorizer {
             Call { path: "/etcdserverpb.Watch/Watch", kind: Kind::Watch, keys: vec![range.clone()], ..Call::default() };
         let mut call = PendingCall::start(&self.0, credentials.clone(), call.into());
         let authorize = |user: &auth::Caller, registry: &auth::AuthStore| {
-            user.check_read(registry, &range.key, range_end)?;
+            if user.check_read(registry, &range.key, range_end).is_err() {
+                user.check_read(registry, &range.key, self.checked_end(range_end))?;
+                self.0.count_tolerated(&credentials, "Watch");
+            }
             if !user.name.is_empty() {
                 caller.user.get_or_init(|| user.name.clone());
             }
@@ -51,13 +61,18 @@ impl Authorizer for ReadAuthorizer {
 
     fn version(&self) -> u64 {
         let registry = self.0.store().auth();
-        // Enabling authentication doesn't increase the auth revision.
-        if registry.enabled() { registry.revision() } else { 0 }
+        // Neither enabling authentication nor finalizing a takeover increases the auth revision.
+        if registry.enabled() {
+            2 * registry.revision() + u64::from(self.0.rules().authorizes_open_watches())
+        } else {
+            0
+        }
     }
 
     fn recheck(&self, caller: &StreamContext, range: &Range) -> Result<(), Status> {
         let registry = self.0.store().auth();
         let (key, range_end) = range.as_request();
+        let range_end = self.checked_end(range_end);
         if let Some(name) = caller.user.get() {
             let user = auth::Caller { name: name.clone(), revision: registry.revision() };
             return user.check_read(&registry, key, range_end).map_err(status::auth);

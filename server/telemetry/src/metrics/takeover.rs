@@ -1,5 +1,6 @@
 //! `quorate_takeover_*`: the stage of a takeover, and the comparison with the peers.
 
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use quorate_proto::takeover::{Stage, StatusResponse};
@@ -10,6 +11,7 @@ pub struct Takeover {
     stage: Family<Labels<1>, Gauge>,
     agreed_revision: Gauge,
     differing_revision: Gauge,
+    pub tolerated_requests: Counter,
 }
 
 impl Takeover {
@@ -21,6 +23,10 @@ impl Takeover {
             differing_revision: b.gauge(
                 "quorate_takeover_differing_revision",
                 "First revision at which the key history differs from a peer's, or 0",
+            ),
+            tolerated_requests: b.counter(
+                "quorate_takeover_tolerated_requests_total",
+                "Requests that will lack permission once the takeover is finalized",
             ),
         }
     }

@@ -7,8 +7,10 @@ pub mod jwt;
 mod passwords;
 pub(super) mod proposal;
 mod service;
+mod tolerated;
 
 pub use authenticator::{Authenticator, Settings};
 pub use credentials::Credentials;
 pub use jwt::Error;
 pub use service::Service;
+pub use tolerated::Tolerated;

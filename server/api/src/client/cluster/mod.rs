@@ -6,6 +6,7 @@ pub mod v2_members;
 use quorate_consensus::Change;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::cluster_server::Cluster;
+use quorate_store::apply::Rules;
 use quorate_store::auth::Caller;
 use tonic::{Request, Response, Status};
 
@@ -40,7 +41,9 @@ impl Cluster for Service {
         if request.linearizable {
             self.member.raft().read_barrier().await.map_err(status::raft)?;
         }
-        self.member.authorize(&credentials, Caller::check_authenticated).await?.confirm(&self.member)?;
+        self.member
+            .authorize_or_tolerate(&credentials, "MemberList", Rules::authorizes_all_rpcs, Caller::check_authenticated)
+            .await?;
         // As in etcd, headers of this service have no revision.
         let header = Some(self.member.header(0));
         Ok(Response::new(pb::MemberListResponse { header, members: members::list(&self.member) }))

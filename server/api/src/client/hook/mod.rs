@@ -34,7 +34,7 @@ pub use services::Hooked;
 use tonic::{Code, Status};
 
 use self::response::Summarize;
-use super::auth::Credentials;
+use super::auth::{Credentials, Tolerated};
 use super::member::Member;
 
 type Messages<T> = BoxStream<'static, Result<T, Status>>;
@@ -46,6 +46,7 @@ pub struct Hook {
     pub top: Top,
     pub holders: Holders,
     pub open: Arc<Registry>,
+    pub tolerated: Tolerated,
     rates: RateLimiter,
     metrics: Tenants,
 }

@@ -257,6 +257,8 @@ impl Describe for insight::AuditRequest {}
 impl Describe for insight::LeaseHoldersRequest {}
 impl Describe for policy::GetRequest {}
 impl Describe for tenants::GetRequest {}
+impl Describe for takeover::InventoryRequest {}
+impl Describe for takeover::ReportRequest {}
 impl Describe for takeover::StatusRequest {}
 
 /// Returns the options that decide which values the client sees.

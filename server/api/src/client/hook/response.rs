@@ -72,6 +72,8 @@ impl Summarize for tenants::DisconnectResponse {}
 impl Summarize for tenants::GetResponse {}
 impl Summarize for tenants::SetResponse {}
 impl Summarize for takeover::FinalizeResponse {}
+impl Summarize for takeover::InventoryResponse {}
+impl Summarize for takeover::ReportResponse {}
 impl Summarize for takeover::StatusResponse {}
 
 fn count_keys(response: &pb::TxnResponse, outcome: &mut Outcome) {

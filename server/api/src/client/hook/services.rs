@@ -191,3 +191,10 @@ hooked! {
         unary "Finalize" finalize(takeover::FinalizeRequest) -> takeover::FinalizeResponse;
     }
 }
+
+hooked! {
+    impl takeover::inspection_server::Inspection, "quorate.takeover.Inspection" for client::takeover::Service {
+        unary "Report" report(takeover::ReportRequest) -> takeover::ReportResponse;
+        unary "Inventory" inventory(takeover::InventoryRequest) -> takeover::InventoryResponse;
+    }
+}

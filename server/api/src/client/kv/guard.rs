@@ -4,12 +4,17 @@ use quorate_consensus as consensus;
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
 use quorate_store::apply::Response;
 
+use crate::client::auth::Credentials;
 use crate::client::auth::proposal::authorize;
 use crate::client::member::Member;
 
 /// Checks alarms and permissions, and proposes the request.
-pub async fn propose(member: &Member, request: Box<pb::InternalRaftRequest>) -> Result<Response, consensus::Error> {
-    let mut request = authorize(member, request).await?;
+pub async fn propose(
+    member: &Member,
+    credentials: &Credentials,
+    request: Box<pb::InternalRaftRequest>,
+) -> Result<Response, consensus::Error> {
+    let mut request = authorize(member, credentials, request).await?;
     let is_guarded = !member.raft().capabilities().txn_range_checks && request.txn.as_mut().is_some_and(guard_ranges);
     let mut response = member.raft().propose(request).await?;
     if is_guarded && let Response::Txn(txn) = &mut response {

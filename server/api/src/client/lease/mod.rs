@@ -12,6 +12,7 @@ use quorate_jobs::Lessor;
 use quorate_policy::Maximum;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
+use quorate_store::apply::Rules;
 use quorate_store::auth::{AuthStore, Caller};
 use quorate_store::{RequestError, Store, apply};
 use tonic::{Request, Response, Status, Streaming};
@@ -101,7 +102,10 @@ async fn prepare_renewal(
     let request = request.map_err(decode_error::map_status)?;
     let (id, description) = (request.id, Description::new("/etcdserverpb.Lease/LeaseKeepAlive", &request));
     let mut call = PendingCall::start(&member, credentials.clone(), description);
-    authorize_renewal(&member, &credentials, id).await.inspect_err(|status| call.fail(status))?;
+    authorize_renewal(&member, &credentials, id)
+        .await
+        .or_else(|refusal| member.tolerate(&credentials, "LeaseKeepAlive", Rules::authorizes_all_rpcs, refusal))
+        .inspect_err(|status| call.fail(status))?;
     let concurrency = member.raft().capabilities().concurrent_renewals;
     let run = Box::pin(async move {
         // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
@@ -191,17 +195,25 @@ impl Lease for Service {
         self.member.raft().read_barrier().await.map_err(status::raft)?;
         // Read the revision first, so that the header is never newer than the lease state in the response.
         let header = Some(self.member.header(self.member.store().revision()));
+        let find = move |store: &Store| if request.keys { store.lease(id) } else { store.lease_ttl(id) };
         let read = move |store: &Store, caller: &Caller, registry: &AuthStore| {
-            let lease = if request.keys { store.lease(id) } else { store.lease_ttl(id) };
+            let lease = find(store);
             caller.check_read_all(registry, lease.iter().flat_map(|lease| &lease.keys))?;
             Ok(lease)
         };
-        let (lease, permit) = self.member.read_authorized(&credentials, read).await?;
+        let (lease, permit) = match self.member.read_authorized(&credentials, read).await {
+            Ok((lease, permit)) => (lease, Some(permit)),
+            Err(refusal) => {
+                let has_check = if request.keys { Rules::authorizes_lease_keys } else { Rules::authorizes_all_rpcs };
+                self.member.tolerate(&credentials, "LeaseTimeToLive", has_check, refusal)?;
+                (self.member.read_store(find).await?, None)
+            }
+        };
         let Some(lease) = lease else {
             return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
         let ttl = run_on_leader(&self.member, &self.lessor, LeaseOp::TimeToLive(id)).await?;
-        permit.confirm(&self.member)?;
+        permit.map_or(Ok(()), |permit| permit.confirm(&self.member))?;
         if ttl < 0 {
             return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         }
@@ -221,8 +233,13 @@ impl Lease for Service {
             }
             Ok(ids)
         };
-        let (ids, permit) = self.member.read_authorized(&credentials, read).await?;
-        permit.confirm(&self.member)?;
+        let ids = match self.member.read_authorized(&credentials, read).await {
+            Ok((ids, permit)) => permit.confirm(&self.member).map(|()| ids)?,
+            Err(refusal) => {
+                self.member.tolerate(&credentials, "LeaseLeases", Rules::authorizes_all_rpcs, refusal)?;
+                self.member.read_store(|store| store.leases()).await?
+            }
+        };
         let header = Some(self.member.header(self.member.store().revision()));
         let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         Ok(Response::new(pb::LeaseLeasesResponse { header, leases }))

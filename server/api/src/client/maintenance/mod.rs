@@ -13,7 +13,7 @@ use quorate_machine::background;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::served::etcdserverpb::maintenance_server::Maintenance;
-use quorate_store::apply;
+use quorate_store::apply::{self, Rules};
 use quorate_store::auth::Caller;
 use quorate_telemetry::metrics::Metrics;
 use tokio::sync::Mutex;
@@ -48,13 +48,6 @@ impl Service {
     async fn require_admin<T>(&self, request: Request<T>) -> Result<T, Status> {
         let (credentials, message) = Credentials::split(request);
         self.member.authorize(&credentials, Caller::check_admin).await?.confirm(&self.member)?;
-        Ok(message)
-    }
-
-    /// Returns the message of a request if the caller is authenticated.
-    async fn require_user<T>(&self, request: Request<T>) -> Result<T, Status> {
-        let (credentials, message) = Credentials::split(request);
-        self.member.authorize(&credentials, Caller::check_authenticated).await?.confirm(&self.member)?;
         Ok(message)
     }
 
@@ -139,7 +132,11 @@ impl Maintenance for Service {
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
         let is_get = request.get_ref().action == AlarmAction::Get as i32;
-        let request = if is_get { self.require_user(request).await? } else { self.require_admin(request).await? };
+        let (credentials, request) = Credentials::split(request);
+        // Every etcd release rejects an invalid token when it proposes a request.
+        self.member.identify(&credentials).await?;
+        let check = if is_get { Caller::check_authenticated } else { Caller::check_admin };
+        self.member.authorize_or_tolerate(&credentials, "Alarm", Rules::authorizes_all_rpcs, check).await?;
         let mut response = if is_get {
             let alarm_type = request.alarm;
             let alarms = self
@@ -164,7 +161,10 @@ impl Maintenance for Service {
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        self.require_user(request).await?;
+        let (credentials, _) = Credentials::split(request);
+        self.member
+            .authorize_or_tolerate(&credentials, "Status", Rules::authorizes_maintenance, Caller::check_authenticated)
+            .await?;
         let raft = self.member.raft().status();
         let size = self.member.store().size();
         let downgrade = self.member.store().downgrade();
@@ -228,9 +228,12 @@ impl Maintenance for Service {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let target = self.require_admin(request).await?.target_id;
+        let (credentials, request) = Credentials::split(request);
+        self.member
+            .authorize_or_tolerate(&credentials, "MoveLeader", Rules::authorizes_maintenance, Caller::check_admin)
+            .await?;
         let raft = self.member.raft();
-        raft.move_leader(target, raft.request_timeout()).await.map_err(status::raft)?;
+        raft.move_leader(request.target_id, raft.request_timeout()).await.map_err(status::raft)?;
         Ok(Response::new(pb::MoveLeaderResponse { header: None }))
     }
 
@@ -238,7 +241,14 @@ impl Maintenance for Service {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let request = self.require_admin(request).await?;
+        let (credentials, request) = Credentials::split(request);
+        if request.action != pb::downgrade_request::DowngradeAction::Validate as i32 {
+            // These are proposals, as in `alarm`.
+            self.member.identify(&credentials).await?;
+        }
+        self.member
+            .authorize_or_tolerate(&credentials, "Downgrade", Rules::authorizes_maintenance, Caller::check_admin)
+            .await?;
         let version = downgrade::downgrade(&self.member, &request).await?;
         let header = self.member.header(self.member.store().revision());
         Ok(Response::new(pb::DowngradeResponse { header: Some(header), version }))

@@ -7,9 +7,18 @@ use quorate_proto::authpb::permission::Type;
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
 
 use super::{Rules, interval_tree};
+use crate::Store;
 use crate::apply::authorize::changes_auth;
 use crate::auth::{AuthError, Caller, is_grantable};
 use crate::state::State;
+
+impl Store {
+    /// Returns whether an etcd member with these rules would permit the request of its own client.
+    pub fn etcd_permits(&self, rules: Rules, caller: &Caller, request: &pb::InternalRaftRequest) -> bool {
+        let state = self.shared.read();
+        Authorizer { state: &state, rules, caller, checked_leases: BTreeSet::new() }.proposal(request).is_ok()
+    }
+}
 
 pub(in crate::apply) struct Authorizer<'a> {
     pub state: &'a State,
@@ -31,6 +40,21 @@ impl Authorizer<'_> {
             pb::InternalRaftRequest { lease_revoke: Some(revoke), .. } => self.lease(revoke.id),
             _ if changes_auth(request) => self.caller.check_admin(&self.state.auth),
             _ => Ok(()),
+        }
+    }
+
+    fn proposal(&mut self, request: &pb::InternalRaftRequest) -> Result<(), AuthError> {
+        if self.rules.authorizes_all_rpcs() {
+            if request.compaction.is_some() {
+                self.caller.check_admin(&self.state.auth)?;
+            } else if request.lease_grant.is_some() || request.lease_revoke.is_some() {
+                self.caller.check_authenticated(&self.state.auth)?;
+            }
+        }
+        match &request.txn {
+            // In every release, the proposer checks the ranges.
+            Some(txn) => self.txn(txn, true),
+            None => self.request(request),
         }
     }
 

@@ -56,12 +56,32 @@ impl Rules {
         index - u64::from(self.is_etcd() && self.since([3, 0, 0]))
     }
 
+    /// Whether MemberList, Alarm, Compact and the lease RPCs check their caller.
+    pub fn authorizes_all_rpcs(self) -> bool {
+        self.since([28, 9, 0])
+    }
+
+    /// Whether Status, MoveLeader and Downgrade check their caller.
+    pub fn authorizes_maintenance(self) -> bool {
+        self.since([28, 0, 0])
+    }
+
+    /// Whether listing a lease's keys needs permission to read them.
+    pub fn authorizes_lease_keys(self) -> bool {
+        self.since([9, 0, 0])
+    }
+
+    /// Whether a watch from a key onwards needs permission for more than that key.
+    pub fn authorizes_open_watches(self) -> bool {
+        self.since([33, 14, 1])
+    }
+
     fn authorizes_nested_txns(self) -> bool {
         self.since([28, 9, 0])
     }
 
     /// Whether a put in a transaction needs permissions for its lease and its `prev_kv`.
-    fn authorizes_txn_put_options(self) -> bool {
+    pub fn authorizes_txn_put_options(self) -> bool {
         self.since([30, 11, 0])
     }
 
@@ -83,5 +103,21 @@ impl Rules {
             Self::Etcd { minor: 6, patch } => patch >= in_3_6,
             Self::Etcd { minor: 7.., patch } => patch >= in_3_7,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rpc_checks_start_with_their_patch_releases() {
+        let first = |check: fn(Rules) -> bool| {
+            [5, 6, 7].map(|minor| (0..99).find(|&patch| check(Rules::Etcd { minor, patch })).unwrap())
+        };
+        assert_eq!(first(Rules::authorizes_all_rpcs), [28, 9, 0]);
+        assert_eq!(first(Rules::authorizes_maintenance), [28, 0, 0]);
+        assert_eq!(first(Rules::authorizes_lease_keys), [9, 0, 0]);
+        assert_eq!(first(Rules::authorizes_open_watches), [33, 14, 1]);
     }
 }

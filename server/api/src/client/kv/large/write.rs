@@ -31,8 +31,8 @@ pub async fn reserve_for_write(
     }
     Box::pin(async {
         let authorize = |caller: &Caller, auth: &AuthStore| caller.check_txn(auth, request, &mut |_| Ok(()));
-        // Apply decides, because this member may lag.
-        if member.authorize(credentials, authorize).await.is_err() {
+        // Apply decides, because this member may lag. Older etcd releases permit reads that this check refuses.
+        if member.rules().authorizes_txn_put_options() && member.authorize(credentials, authorize).await.is_err() {
             return Ok(().into());
         }
         let size = match size {
