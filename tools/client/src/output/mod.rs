@@ -25,7 +25,7 @@ pub use format::table::Table;
 pub use format::text::{OutputLines, counted, grouped, is_invisible, printable};
 pub use lease::{KeepAliveOutput, LeaseGrantOutput, LeaseList, LeaseRevokeOutput, TimeToLive};
 pub use member::{MemberChange, MemberChangeOutput};
-pub use takeover::TakeoverStatus;
+pub use takeover::{InventoryComparison, TakeoverReport, TakeoverStatus};
 pub use watch::WatchOutput;
 
 use crate::failure::{ExitKind, Failure};

@@ -3,16 +3,20 @@
 //! Only Quorate members serve these RPCs, and only voters serve logins and the member list. So each step tries all
 //! endpoints.
 
+mod compare;
+mod gather;
+mod inventory;
+
 use std::time::Duration;
 
 use futures::future::{join_all, select_ok};
 use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::globals::Globals;
-use quorate_client::output::{self, Format, TakeoverStatus};
+use quorate_client::output::{self, Format, TakeoverReport, TakeoverStatus};
 use quorate_client::{Client, Endpoint, Error};
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::MemberListRequest;
-use quorate_proto::takeover::{FinalizeRequest, StatusRequest, StatusResponse};
+use quorate_proto::takeover::{FinalizeRequest, Stage, StatusRequest, StatusResponse};
 use tokio::time::Instant;
 
 use crate::command::Setup;
@@ -49,13 +53,17 @@ impl Takeover {
             client.call_until(FinalizeRequest {}, deadline).await.map_err(finalize_failure)?;
             status = TakeoverStatus(StatusResponse { member_id: status.0.member_id, ..Default::default() });
         }
+        let mut report = TakeoverReport::new(status);
+        if report.status.0.stage() != Stage::Native {
+            gather::complete(&mut report, &session.globals, client).await;
+        }
         if session.output.format != Format::Table {
-            return session.output.print(&status);
+            return session.output.print(&report);
         }
-        if !status.0.members.is_empty() {
-            session.output.print(&status)?;
+        if !report.status.0.members.is_empty() {
+            session.output.print(&report)?;
         }
-        output::write(&status.summary().into_bytes())
+        output::write(&report.summary().into_bytes())
     }
 }
 

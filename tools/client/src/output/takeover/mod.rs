@@ -1,9 +1,11 @@
 //! Output formats for the status of a takeover. The console shares their wording.
 
-use prost::Message;
-use quorate_proto::takeover::{Comparison, Member, Server, Stage, StatusResponse};
+mod report;
 
-use super::{Json, Object, OutputLines, Printable, Style, Table};
+use quorate_proto::takeover::{Comparison, Member, Server, Stage, StatusResponse};
+pub use report::{InventoryComparison, TakeoverReport};
+
+use super::{Json, Object, Style, Table};
 
 /// One Quorate member's view of a takeover.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,39 +85,13 @@ impl TakeoverStatus {
         }
     }
 
-    /// Returns the lines that follow the members.
-    pub fn summary(&self) -> OutputLines {
-        let (mut out, (stage, meaning)) = (OutputLines::new(), self.stage());
-        out.line(format_args!("Stage: {stage}. {meaning}"));
-        if self.0.stage() != Stage::Native {
-            out.line(format_args!("Data: {}", self.comparison()));
-        }
-        out.line(format_args!("Next: {}", self.next_step()));
-        out
-    }
-
-    fn name(&self, id: u64) -> String {
+    /// Returns a member's name, or else its ID.
+    pub fn name(&self, id: u64) -> String {
         let member = self.0.members.iter().find(|member| member.id == id && !member.name.is_empty());
         member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
     }
-}
 
-fn server(member: &Member) -> &'static str {
-    match member.server() {
-        Server::Etcd => "etcd",
-        Server::Quorate => "quorate",
-        Server::Unknown => "disconnected",
-    }
-}
-
-impl Printable for TakeoverStatus {
-    fn simple(&self, _style: Style) -> OutputLines {
-        let mut out = self.members().lines();
-        out.append(self.summary());
-        out
-    }
-
-    fn json(&self, style: Style) -> Option<Json> {
+    fn object(&self, style: Style) -> Object {
         let id = |id: u64| if style.hex { Json::from(format!("{id:x}")) } else { Json::from(id) };
         let member = |member: &Member| {
             Object::new()
@@ -131,22 +107,20 @@ impl Printable for TakeoverStatus {
                 .always("differing_revision", comparison.differing_revision)
                 .always("differing_member_id", id(comparison.differing_member_id))
         };
-        let status = Object::new()
+        Object::new()
             .always("member_id", id(self.0.member_id))
             .always("stage", self.stage().0)
             .always("etcd_version", self.0.etcd_version.as_str())
             .always("members", self.0.members.iter().map(member).collect::<Vec<_>>())
             .always("comparison", self.0.comparison.map(comparison))
-            .always("next_step", self.next_step());
-        Some(status.into())
     }
+}
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
-    }
-
-    fn table(&self) -> Option<Table> {
-        Some(self.members())
+fn server(member: &Member) -> &'static str {
+    match member.server() {
+        Server::Etcd => "etcd",
+        Server::Quorate => "quorate",
+        Server::Unknown => "disconnected",
     }
 }
 
