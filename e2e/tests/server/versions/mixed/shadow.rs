@@ -12,7 +12,6 @@ use super::{Mixed, retry};
 
 const ETCD: usize = 0;
 const QUORATE: usize = 1;
-const NOT_STRICT: &str = "--strict-reconfig-check=false";
 const DIFFERS: &str = "key history differs from a peer";
 
 /// Overwrites the only key, and returns the revision.
@@ -65,7 +64,7 @@ fn assert_contains(text: &str, part: &str) {
 
 #[tokio::test]
 async fn shadow_reports_first_differing_revision_without_alarming_etcd() {
-    let flags = [NOT_STRICT, "--feature-gates=InitialCorruptCheck=true", "--corrupt-check-time=500ms"];
+    let flags = ["--feature-gates=InitialCorruptCheck=true", "--corrupt-check-time=500ms"];
     let mut mixed = Mixed::start("3.7", 1, &flags).await;
     assert_refused(&mixed, ETCD, "takeover status", "no reachable member reports a takeover").await;
     let mut client = mixed.client(ETCD).await;
@@ -114,7 +113,7 @@ async fn shadow_reports_first_differing_revision_without_alarming_etcd() {
 
 #[tokio::test]
 async fn mixed_voter_serves_only_hashes_that_equal_those_of_etcd() {
-    let mut mixed = Mixed::start("3.7", 1, &[NOT_STRICT, "--feature-gates=CompactHashCheck=true"]).await;
+    let mut mixed = Mixed::start("3.7", 1, &["--feature-gates=CompactHashCheck=true"]).await;
     mixed.add_learner(QUORATE, Flavour::Quorate).await;
     // Write before the promotion, because a single voter has no elections.
     let mut client = mixed.client(ETCD).await;
@@ -137,7 +136,7 @@ async fn mixed_voter_serves_only_hashes_that_equal_those_of_etcd() {
 #[tokio::test]
 #[ignore = "needs tools"]
 async fn member_keeps_version_of_etcd_until_root_finalizes() {
-    let mut mixed = Mixed::start("3.5", 1, &[NOT_STRICT, "--bcrypt-cost=4"]).await;
+    let mut mixed = Mixed::start("3.5", 1, &["--bcrypt-cost=4"]).await;
     mixed.add_learner(QUORATE, Flavour::Quorate).await;
     let versions = peer_versions(&mixed, ETCD).await;
     assert_eq!(peer_versions(&mixed, QUORATE).await, versions);

@@ -4,6 +4,7 @@ use quorate_proto::etcdserverpb as pb;
 pub use quorate_proto::etcdserverpb::{
     auth_client::AuthClient as Auth, cluster_client::ClusterClient as Cluster, kv_client::KvClient as Kv,
     lease_client::LeaseClient as Lease, maintenance_client::MaintenanceClient as Maintenance,
+    watch_client::WatchClient as Watch,
 };
 use tonic::transport::{Channel, Endpoint};
 
@@ -19,12 +20,12 @@ macro_rules! rpc {
         service.$method(request).await.map(tonic::Response::into_inner)
     }};
 }
-pub(super) use rpc;
+pub(crate) use rpc;
 
 #[derive(Clone)]
-pub(super) struct Client {
+pub(in super::super) struct Client {
     channel: Channel,
-    token: Option<String>,
+    pub token: Option<String>,
 }
 
 impl Client {

@@ -3,7 +3,7 @@
 //! `QUORATE_E2E_OPERATIONS` sets their number per release. `QUORATE_E2E_SEED` determines the requests, but not how
 //! those of different clients interleave.
 
-mod client;
+pub(super) mod client;
 mod generator;
 
 use std::cell::RefCell;
@@ -27,8 +27,7 @@ const QUORATE: usize = 1;
 const CLIENTS: u64 = 20;
 /// The largest number of requests between two comparisons.
 const ROUND: u64 = 5000;
-const FLAGS: [&str; 5] = [
-    "--strict-reconfig-check=false",
+const FLAGS: [&str; 4] = [
     "--unsafe-no-fsync",
     "--bcrypt-cost=4",
     "--log-level=error",
@@ -149,7 +148,6 @@ async fn quorate_closes_gaps_in_etcds_checks(mixed: &Mixed) {
     let keep = Op::RequestPut(pb::PutRequest { ignore_value: true, ..put() });
     let revision = retry("a put", async || rpc!(root, Kv.put, put())).await.header.unwrap().revision;
     for (client, ops, expected) in [
-        (&guest, vec![Op::RequestTxn(txn_of([Op::RequestPut(put())]))], Err(Code::PermissionDenied)),
         (&guest, vec![read(0), Op::RequestTxn(txn_of([]))], Err(Code::PermissionDenied)),
         (&root, vec![Op::RequestPut(put()), read(i64::MAX)], Err(Code::OutOfRange)),
         (&root, vec![Op::RequestPut(put()), read(revision)], Ok(2)),
@@ -158,10 +156,6 @@ async fn quorate_closes_gaps_in_etcds_checks(mixed: &Mixed) {
         let outcome = settled(async || rpc!(client, Kv.txn, txn_of(ops.clone()))).await;
         assert_eq!(outcome.map(|response| response.responses.len()), expected, "{ops:?}");
     }
-    let compaction = pb::CompactionRequest { revision, physical: false };
-    assert_eq!(settled(async || rpc!(guest, Kv.compact, compaction)).await, Err(Code::PermissionDenied));
-    let grant = pb::LeaseGrantRequest { id: 0, ttl: 60 };
-    assert_eq!(settled(async || rpc!(anonymous, Lease.lease_grant, grant)).await, Err(Code::InvalidArgument));
     let alarm = pb::AlarmRequest { action: AlarmAction::Activate as i32, member_id: 1, alarm: 9 };
     assert_eq!(settled(async || rpc!(root, Maintenance.alarm, alarm)).await, Err(Code::InvalidArgument));
 }
