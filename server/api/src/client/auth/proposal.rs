@@ -1,7 +1,7 @@
 //! Checks alarms and permissions before a proposal, for clusters whose rules at apply time are too lenient.
 
 use quorate_consensus as consensus;
-use quorate_format::version::EtcdVersion;
+use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb::request_op::Request as Op;
 use quorate_proto::served::etcdserverpb::{self as pb};
 use quorate_store::apply::Rules;

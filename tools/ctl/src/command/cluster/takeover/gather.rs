@@ -114,6 +114,6 @@ impl Finder<'_> {
 pub(super) fn explain(error: &Error) -> String {
     match error.message() {
         Some("etcdserver: permission denied") => "that needs the role root".to_owned(),
-        _ => secret::urls(&error.explanation()).to_string(),
+        _ => secret::urls(&error.explanation()),
     }
 }
