@@ -81,16 +81,21 @@ async fn run_on_leader(member: &Member, lessor: &Lessor, op: LeaseOp) -> Result<
 }
 
 async fn authorize_renewal(member: &Member, credentials: &Credentials, id: i64) -> Result<(), Status> {
-    let caller = member.identify(credentials).await?;
+    let tolerate =
+        |refusal: Status| member.tolerate(credentials, "LeaseKeepAlive", Rules::authorizes_all_rpcs, refusal);
+    let caller = match member.identify(credentials).await {
+        Ok(caller) => caller,
+        Err(refusal) => return tolerate(refusal),
+    };
     open::admit_connection(member, &caller.name, &credentials.remote)?;
     let registry = member.store().auth();
     // Any user or role may have changed since `identify`. An error would end the stream, with all its leases.
     let caller = member.authenticator().at_revision(credentials, caller, registry.revision());
-    caller.check_authenticated(&registry).map_err(status::auth)?;
-    if registry.enabled() {
-        member.read_lease_keys(id, move |keys| caller.check_write_all(&registry, keys)).await?.map_err(status::auth)?;
+    let mut checked = caller.check_authenticated(&registry);
+    if checked.is_ok() && registry.enabled() {
+        checked = member.read_lease_keys(id, move |keys| caller.check_write_all(&registry, keys)).await?;
     }
-    Ok(())
+    checked.map_err(status::auth).or_else(tolerate)
 }
 
 async fn prepare_renewal(
@@ -102,10 +107,7 @@ async fn prepare_renewal(
     let request = request.map_err(decode_error::map_status)?;
     let (id, description) = (request.id, Description::new("/etcdserverpb.Lease/LeaseKeepAlive", &request));
     let mut call = PendingCall::start(&member, credentials.clone(), description);
-    authorize_renewal(&member, &credentials, id)
-        .await
-        .or_else(|refusal| member.tolerate(&credentials, "LeaseKeepAlive", Rules::authorizes_all_rpcs, refusal))
-        .inspect_err(|status| call.fail(status))?;
+    authorize_renewal(&member, &credentials, id).await.inspect_err(|status| call.fail(status))?;
     let concurrency = member.raft().capabilities().concurrent_renewals;
     let run = Box::pin(async move {
         // Read the header's revision before renewing. If the lease is revoked right after the renewal, a
