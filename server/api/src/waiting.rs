@@ -113,8 +113,12 @@ pub async fn serve_probes_during<'a, T>(
 fn probe_router(admin: &Admin<Waiting>, access: admin::AccessRules) -> Router {
     let access = axum::middleware::from_fn_with_state(access, admin::check_access);
     let refusal = admin.probe.refusal();
-    // Clients such as Patroni move to another member only if they can read the code.
-    let unavailable = any(move || std::future::ready(gateway::error_response(&Status::unavailable(refusal))));
+    // Clients move to another member only if they can read the code.
+    let unavailable = any(move |request: axum::extract::Request| {
+        let status = Status::unavailable(refusal);
+        let diverted = gateway::divert_patroni(&request.into_parts().0, &status);
+        std::future::ready(diverted.unwrap_or_else(|| gateway::error_response(&status, gateway::ErrorFormat::Current)))
+    });
     let gateway = Router::new().route("/v3/{*path}", unavailable.clone()).route("/v3beta/{*path}", unavailable);
     let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
     admin.metrics_router().merge(admin.version_router()).merge(gateway).fallback(refuse).layer(access)

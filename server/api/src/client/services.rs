@@ -143,6 +143,10 @@ impl Services {
         message_limit_bytes(&self.member)
     }
 
+    pub(crate) fn member(&self) -> &Member {
+        &self.member
+    }
+
     /// Returns true if callers are identified by their client certificates.
     pub fn uses_cert_auth(&self) -> bool {
         self.member.authenticator().uses_cert_auth(self.member.store())

@@ -18,7 +18,7 @@ use super::codec::{Encoder, Messages, check_status};
 use super::json;
 use super::json_body::{self, JsonBody};
 use super::objects::ObjectReader;
-use super::responses::Line;
+use super::responses::{ErrorFormat, Line};
 use super::route::Route;
 use crate::client::{InProcess, Services};
 use crate::listener::Remote;
@@ -69,14 +69,15 @@ pub struct Call {
     pub remote: Remote,
     pub objects: ObjectReader,
     pub deadline: Deadline,
+    pub error_format: ErrorFormat,
 }
 
 impl Call {
     pub async fn run(mut self, services: Services) -> Result<CallResponse, Status> {
-        let deadline = self.deadline;
+        let (deadline, format) = (self.deadline, self.error_format);
         if self.route.method.is_client_streaming() {
             let responses = deadline.enforce(self.open(services)).await;
-            return Ok(lines(responses, deadline));
+            return Ok(lines(responses, deadline, format));
         }
         let request = deadline.enforce(self.request()).await?;
         let Self { route, metadata, remote, objects, .. } = self;
@@ -86,7 +87,7 @@ impl Call {
         let requests = stream::once(std::future::ready(request));
         let responses = deadline.enforce(send(services, &route, metadata, remote, requests)).await;
         if route.method.is_server_streaming() {
-            return Ok(lines(responses, deadline));
+            return Ok(lines(responses, deadline, format));
         }
         let (metadata, mut responses, mut extensions) = responses?.into_parts();
         let missing = || Status::internal("the RPC returned no response");
@@ -164,23 +165,23 @@ async fn send(
 }
 
 /// Returns the responses as a stream of lines. An error becomes the last line, even if the call fails immediately.
-fn lines(responses: Result<Response<Messages>, Status>, deadline: Deadline) -> CallResponse {
+fn lines(responses: Result<Response<Messages>, Status>, deadline: Deadline, format: ErrorFormat) -> CallResponse {
     let (metadata, responses) = match responses {
         Ok(responses) => {
             let (metadata, responses, _) = responses.into_parts();
             (metadata, responses)
         }
         Err(status) => {
-            let line = stream::once(std::future::ready(Line::error(&status)));
+            let line = stream::once(std::future::ready(Line::error(&status, format)));
             return CallResponse { metadata: MetadataMap::new(), body: ResponseBody::Lines(line.boxed()) };
         }
     };
     let lines = stream::unfold(Some(responses), move |responses| async move {
         let mut responses = responses?;
         match deadline.enforce(responses.next()).await {
-            Ok(Some(message)) => Some((json_body::line(message).await, Some(responses))),
+            Ok(Some(message)) => Some((json_body::line(message, format).await, Some(responses))),
             Ok(None) => None,
-            Err(status) => Some((Line::error(&status), None)),
+            Err(status) => Some((Line::error(&status, format), None)),
         }
     });
     CallResponse { metadata, body: ResponseBody::Lines(lines.boxed()) }

@@ -9,7 +9,7 @@ use quorate_proto::mvccpb::KeyValue;
 use tonic::Status;
 
 use super::codec::Encoded;
-use super::responses::{self, Line};
+use super::responses::{self, ErrorFormat, Line};
 use crate::client::kv::large::{Frames, LargeMessage, PLACEHOLDER, Section, Sections, Writer};
 
 /// Largest message that is converted inline on the async runtime. This takes about a millisecond.
@@ -30,10 +30,10 @@ impl JsonBody {
 }
 
 /// Serializes one message of a streaming response as a JSON line.
-pub async fn line(message: Encoded) -> Line {
+pub async fn line(message: Encoded, format: ErrorFormat) -> Line {
     convert(message.bytes(), || Ok(Line::result(&message.decode()?)))
         .await
-        .unwrap_or_else(|status| Line::error(&status))
+        .unwrap_or_else(|status| Line::error(&status, format))
 }
 
 async fn convert<T: Send + 'static>(

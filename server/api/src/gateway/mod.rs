@@ -25,6 +25,6 @@ mod strict;
 pub mod web_socket;
 
 pub use json::Error as JsonError;
-pub(crate) use responses::error_response;
+pub(crate) use responses::{ErrorFormat, divert_patroni, error_response};
 pub use route::{Error, Routes};
 pub use service::Gateway;

@@ -13,6 +13,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use quorate_store::apply::Rules;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,14 +22,14 @@ use tonic::Status;
 use super::call::{Call, CallResponse, Deadline, ResponseBody};
 use super::json_body::JsonBody;
 use super::objects::{Chunks, ObjectReader};
-use super::responses::Line;
+use super::responses::{ErrorFormat, Line};
 use super::route::Routes;
 use super::{headers, openapi, responses, web_socket};
-use crate::admin;
 use crate::client::Services;
 use crate::listener::Remote;
 use crate::listener::tls::CommonName;
 use crate::memory::{Admission, Encoding, Gate};
+use crate::{admin, status};
 
 /// Root of the paths in etcd 3.3 and earlier.
 const LEGACY_ROOT: &str = "/v3beta/";
@@ -102,9 +103,22 @@ impl Gateway {
             remote,
             objects: ObjectReader::new(Box::pin(body), self.object_limit_bytes()),
             deadline: Deadline(timeout.map(|timeout| Instant::now() + timeout)),
+            error_format: self.error_format(),
         };
         let response = call.run(self.0.services.clone()).await?;
         Ok(CallResponse { body: response.body.charge_stream(rpc), ..response })
+    }
+
+    pub(super) fn error_format(&self) -> ErrorFormat {
+        match self.0.services.member().rules() {
+            Rules::Etcd { minor: 5, .. } => ErrorFormat::Etcd35,
+            Rules::Etcd { .. } | Rules::Native => ErrorFormat::Current,
+        }
+    }
+
+    fn is_shadow(&self) -> bool {
+        let member = self.0.services.member();
+        member.rules() != Rules::Native && member.raft().is_learner()
     }
 
     pub(super) fn object_limit_bytes(&self) -> usize {
@@ -136,10 +150,16 @@ async fn serve(State(gateway): State<Gateway>, request: Request) -> Response {
         return web_socket::accept(gateway, request);
     }
     let (parts, body) = request.into_parts();
+    // This includes serializable ranges. Otherwise, Patroni would repeat a range and a refused watch without a pause.
+    if gateway.is_shadow()
+        && let Some(response) = responses::divert_patroni(&parts, &status::not_for_learner(true, false))
+    {
+        return response;
+    }
     let chunks = body.into_data_stream().map(|chunk| chunk.map_err(tower::BoxError::from));
     match gateway.call(&parts.method, &parts, &parts.headers, Box::pin(chunks)).await {
         Ok(response) => respond(response, parts.version).await,
-        Err(status) => responses::error_response(&status),
+        Err(status) => responses::error_response(&status, gateway.error_format()),
     }
 }
 

@@ -141,7 +141,7 @@ async fn serve(gateway: Gateway, upgrade: OnUpgrade, request: &Parts) -> Result<
         // The upgrade request is a GET, but calls are always a POST.
         match gateway.call(&Method::POST, request, &headers, body).await {
             Ok(response) => send(&mut outgoing, response.body).await,
-            Err(status) => send_text(&mut outgoing, responses::error_body(&status)).await,
+            Err(status) => send_text(&mut outgoing, responses::error_body(&status, gateway.error_format())).await,
         }
     };
     let close_code = tokio::select! {

@@ -5,6 +5,7 @@ use std::fs;
 
 use futures::{StreamExt, stream};
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::client::health;
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request as Op, watch_request::RequestUnion};
 use quorate_proto::takeover::Stage;
@@ -128,12 +129,23 @@ async fn verdicts_of_all(mixed: &Mixed, at: usize) -> BTreeMap<(&'static str, &'
     all
 }
 
+/// Returns whether a unary error and a stream's error have the fields of etcd 3.5. Authentication must be enabled.
+async fn has_legacy_errors(mixed: &Mixed, at: usize) -> [bool; 2] {
+    let gateway = Gateway::new(&mixed.member(at).client_url());
+    let unary = gateway.send("POST", "/v3/kv/put", "{}".to_owned()).await.unwrap();
+    let stream = gateway.send("POST", "/v3/maintenance/snapshot", "{}".to_owned()).await.unwrap();
+    [unary.body.contains(r#""error":"etcdserver: key is not provided""#), stream.body.contains("grpc_code")]
+}
+
 async fn permissions_follow(release: &'static str) {
     let mut mixed = start(release).await;
     mixed.promote(QUORATE).await;
     mixed.wait_for_stage(Stage::Mixed).await;
     mixed.etcdctl(ETCD, "auth enable").await.success().unwrap();
     let (etcd, quorate) = (verdicts_of_all(&mixed, ETCD).await, verdicts_of_all(&mixed, QUORATE).await);
+    for at in [ETCD, QUORATE] {
+        assert_eq!(has_legacy_errors(&mixed, at).await, [release == "3.5"; 2]);
+    }
     let (for_root, for_ann) = (status(&mixed, "root").await, status(&mixed, "ann").await);
     assert_eq!(for_root["inventory"]["agreeing_members"], json!(["m1"]), "{for_root}");
     assert_eq!(for_ann["inventory"]["not_compared"], json!(["users, roles and leases: that needs the role root"]));
@@ -147,6 +159,7 @@ async fn permissions_follow(release: &'static str) {
     mixed.wait_for_stage(Stage::Native).await;
     retry("authentication", async || mixed.etcdctl(QUORATE, "auth enable").await.success()).await;
     let native = verdicts_of_all(&mixed, QUORATE).await;
+    assert_eq!(has_legacy_errors(&mixed, QUORATE).await, [false; 2]);
     assert!(!native[&("", "MemberList")] && !native[&("ann", "Compact")] && !native[&("ann", "Txn with nested put")]);
 
     let mut expected = BTreeSet::new();
@@ -187,7 +200,7 @@ async fn permissions_follow_etcd_3_7_until_finalized() {
 
 #[tokio::test]
 async fn shadow_refuses_with_code_that_makes_client_move_on() {
-    let mixed = start("3.7").await;
+    let mut mixed = start("3.7").await;
     let client = Client::new(&mixed, QUORATE);
     for (version, unary) in [("", Code::Unavailable), ("3.5", Code::Unavailable), ("3.6", Code::FailedPrecondition)] {
         macro_rules! code {
@@ -208,6 +221,17 @@ async fn shadow_refuses_with_code_that_makes_client_move_on() {
     }
     let line = format!("--endpoints={} put key value", mixed.member(ETCD).client_url());
     mixed.etcdctl(QUORATE, &line).await.success().unwrap();
+
+    let gateway = Gateway::new(&mixed.member(QUORATE).client_url());
+    let (headers, body) = ([("user-agent", "Patroni/4.0.5")], r#"{"key":"YQ==","serializable":true}"#);
+    let range = || gateway.send_with_headers("POST", "/v3/kv/range", &headers, body.to_owned());
+    assert_eq!(range().await.unwrap().code, 307);
+    mixed.promote(QUORATE).await;
+    retry("Patroni's range", async || match range().await {
+        Ok(response) if response.code == 200 => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
 }
 
 #[tokio::test]
