@@ -38,6 +38,7 @@ struct State {
     /// 0 means no limit.
     bytes_per_second: AtomicU64,
     is_cut: AtomicBool,
+    refuses_http2: AtomicBool,
     /// IDs of the members whose rafthttp connections are cut.
     cut_dialers: Mutex<Vec<u64>>,
     forwarded_bytes: AtomicU64,
@@ -99,6 +100,11 @@ impl Link {
         self.state.cut_dialers.lock().push(id);
     }
 
+    /// Closes new plain-text HTTP/2 connections until [`Link::heal`], like a proxy that has only HTTP/1.1.
+    pub fn refuse_http2(&self) {
+        self.state.refuses_http2.store(true, Ordering::Relaxed);
+    }
+
     /// Holds the data in one direction of the connections that process `dialer` opens, until [`Link::release`].
     pub fn hold(&self, direction: Direction, dialer: Pid) {
         self.state.held[direction as usize].send_replace(Some(dialer));
@@ -110,6 +116,7 @@ impl Link {
 
     pub fn heal(&self) {
         self.state.cut_dialers.lock().clear();
+        self.state.refuses_http2.store(false, Ordering::Relaxed);
         self.state.is_cut.store(false, Ordering::Relaxed);
     }
 
@@ -211,7 +218,9 @@ async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, hold: Hold, state: &
             if let Some(id) = rafthttp_sender(&chunk[..length]) {
                 dialer.get_or_init(|| id);
             }
-            if state.is_cut(dialer.get()) || sender.send((due, chunk[..length].to_vec())).await.is_err() {
+            let is_refused =
+                state.refuses_http2.load(Ordering::Relaxed) && chunk[..length].starts_with(b"PRI * HTTP/2");
+            if is_refused || state.is_cut(dialer.get()) || sender.send((due, chunk[..length].to_vec())).await.is_err() {
                 break;
             }
             state.forwarded_bytes.fetch_add(length as u64, Ordering::Relaxed);

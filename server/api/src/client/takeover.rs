@@ -57,7 +57,7 @@ impl Inspection for Service {
         let members = super::members(&self.member).into_iter();
         Ok(Response::new(ReportResponse {
             member_id: raft.identity().member_id,
-            warnings: raft.engine().takeover_warnings(raft),
+            warnings: raft.engine().takeover_warnings(),
             tolerated: self.member.hook().tolerated.list(caller.check_admin(&auth).is_ok()),
             client_urls: members.map(|member| ClientUrls { member_id: member.id, urls: member.client_ur_ls }).collect(),
         }))

@@ -1,9 +1,11 @@
-//! Tests that `takeover finalize` compares all members.
+//! Tests that a cluster turns native only if all members can follow.
 
 use std::fs;
 
 use etcd_client::{LeaseGrantOptions, Permission};
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::cluster::Cluster;
 use quorate_proto::takeover::Stage;
 
 use super::{Mixed, retry};
@@ -86,4 +88,48 @@ async fn assert_differs(mixed: &Mixed, parts: &str) {
     })
     .await;
     assert!(refusal.contains(&format!("({parts})")) && refusal.contains("[m1 ("), "{refusal}");
+}
+
+#[tokio::test]
+async fn finalize_is_refused_while_one_member_is_behind_http1_proxy() {
+    let mut cluster = Cluster::builder(Flavour::Upstream, 2).prepare().unwrap();
+    let link = cluster.link(0).await.unwrap();
+    link.refuse_http2();
+    let mut mixed = Mixed::new("3.7", cluster).bootstrap(2, &[]).await;
+    mixed.switch(&[0, 1], Flavour::Quorate).await;
+    mixed.wait_for_stage(Stage::Ready).await;
+    // Only its peer can notice that.
+    let refusal = mixed.etcdctl(0, "takeover finalize").await;
+    assert!(refusal.code != 0 && refusal.stderr.contains("doesn't reach m0"), "{refusal:?}");
+    link.heal();
+    mixed.etcdctl(0, "takeover finalize").await.success().unwrap();
+    mixed.wait_for_stage(Stage::Native).await;
+}
+
+#[tokio::test]
+async fn restored_quorum_waits_for_member_that_runs_etcd() {
+    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+    mixed.client(0).await.put("key", "value", None).await.unwrap();
+    let file = mixed.cluster.dir().join("snapshot").display().to_string();
+    mixed.etcdctl(0, &format!("snapshot save {file}")).await.success().unwrap();
+    let initial = [0, 1, 2].map(|at| mixed.member(at).initial_entry()).join(",");
+    for at in 0..3 {
+        mixed.kill(at);
+        let (name, dir, url) = (mixed.member(at).name(), mixed.member(at).data_dir(), mixed.member(at).peer_url());
+        fs::remove_dir_all(&dir).unwrap();
+        let restore = ["snapshot", "restore", &file, "--name", name, "--data-dir", dir.to_str().unwrap()];
+        let line = [&restore[..], &["--initial-cluster", &initial, "--initial-advertise-peer-urls", &url]].concat();
+        Ctl::etcdutl(Flavour::Quorate).unwrap().run(&line).await.unwrap().success().unwrap();
+    }
+    for at in 0..2 {
+        mixed.select(at, Flavour::Quorate);
+        mixed.cluster.member(at).start(&initial).unwrap();
+        retry("a waiting member", async || (mixed.logged(at, "waiting to import") > 0).then_some(()).ok_or(at)).await;
+    }
+    mixed.launch(&[2]).await;
+    for at in 0..3 {
+        mixed.cluster.member(at).ready().await.unwrap();
+        assert_eq!(mixed.client(at).await.get("key", None).await.unwrap().count(), 1);
+    }
+    mixed.wait_for_stage(Stage::Mixed).await;
 }

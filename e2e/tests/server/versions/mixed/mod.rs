@@ -1,13 +1,16 @@
 //! Tests clusters in which Quorate runs beside etcd 3.5, 3.6 or 3.7.
 
 mod applications;
+mod clients;
 mod differential;
 mod faults;
 mod finalize;
+mod full_disk;
 mod kube_apiserver;
 mod rolling;
 mod shadow;
 mod streams;
+mod v2;
 mod voters;
 mod workload;
 
@@ -159,6 +162,19 @@ impl Mixed {
         }
         self.select(at, flavour);
         self.launch(&[at]).await;
+    }
+
+    /// Stops running members, and swaps them one at a time.
+    async fn switch(&mut self, slots: &[usize], flavour: Flavour) {
+        for &at in slots {
+            self.terminate(at).await;
+            self.swap(at, flavour).await;
+        }
+    }
+
+    /// Returns how often a member's log has this text.
+    fn logged(&self, at: usize, text: &str) -> usize {
+        fs::read_to_string(self.member(at).log_file()).unwrap_or_default().matches(text).count()
     }
 
     /// Adds a learner in a free slot, starts it, and waits until it is healthy.

@@ -94,6 +94,24 @@ async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
     migration.finalize().await;
 }
 
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn member_that_misses_upgrade_of_etcd_learns_the_rules_from_the_log() {
+    let mut mixed = Mixed::start("3.6", 3, &[]).await;
+    mixed.switch(&[0, 1], Quorate).await;
+    mixed.cluster.transfer_leadership(0).await.unwrap();
+    mixed.terminate(1).await;
+    mixed.terminate(2).await;
+    mixed.release = "3.7";
+    mixed.select(2, Upstream);
+    mixed.launch(&[2]).await;
+    let follows = async |mixed: &Mixed, at| mixed.status(at).await.etcd_version.starts_with("3.7");
+    retry("the new version", async || follows(&mixed, 0).await.then_some(()).ok_or("old")).await;
+    mixed.terminate(2).await;
+    mixed.launch(&[1]).await;
+    assert!(follows(&mixed, 1).await);
+}
+
 async fn swap_in_place(release: &'static str) {
     let mut migration = Migration::start(release).await;
     migration.swap_all(Quorate).await;

@@ -1,4 +1,4 @@
-//! Tests imports from an etcd whose member list shows a learner as a voter.
+//! Tests imports from, and members beside, an etcd whose member list shows a learner as a voter.
 
 use quorate_e2e::binaries::Flavour;
 
@@ -24,6 +24,31 @@ async fn updated_learner_of_etcd_3_6_gets_no_vote() {
 #[ignore = "needs tools"]
 async fn updated_learner_in_snapshot_of_etcd_3_6_gets_no_vote() {
     import_updated_learner("3.6", &["--snapshot-count=1"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn update_of_learner_leaves_quorum_serving_and_survives_revert() {
+    for release in ["3.5", "3.6"] {
+        let mut mixed = Mixed::start(release, 3, &[]).await;
+        mixed.switch(&[1, 2], Flavour::Quorate).await;
+        mixed.add_learner(3, Flavour::Upstream).await;
+        let id = mixed.ids[&3];
+        mixed.client(0).await.member_update(id, [mixed.member(3).peer_url()]).await.unwrap();
+        // With four voters, the two that remain would be no quorum.
+        [2, 3].into_iter().for_each(|at| mixed.kill(at));
+        let put =
+            async |mixed: &Mixed| retry("a write", async || mixed.client(1).await.put("key", "", None).await).await;
+        put(&mixed).await;
+        let status = mixed.etcdctl(1, "takeover status").await.success().unwrap();
+        assert!(status.contains(&format!("Warning: etcd lists member {id:x}")), "{status}");
+
+        mixed.switch(&[1], Flavour::Upstream).await;
+        mixed.cluster.transfer_leadership(1).await.unwrap();
+        put(&mixed).await;
+        let list = async |at| mixed.etcdctl(at, "member list").await.success().unwrap();
+        assert_eq!(list(0).await, list(1).await);
+    }
 }
 
 async fn import_updated_learner(release: &'static str, flags: &[&str]) {
