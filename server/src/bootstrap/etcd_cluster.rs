@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_backoff::Backoff;
 use quorate_config::{Config, Url};
+use quorate_consensus::transport::activity_log;
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
@@ -46,6 +47,8 @@ enum PeerState {
     Absent,
     /// It accepts connections, but doesn't identify as Quorate. It may be a starting member of a mixed cluster.
     Unidentified,
+    /// It runs Quorate in the cluster with this ID.
+    Foreign(u64),
 }
 
 /// Fails if the data directory is etcd's, and this member can't join its peers that run etcd. Changes nothing.
@@ -112,7 +115,12 @@ impl<'a> EtcdCluster<'a> {
             if quorum_since.is_some_and(|since| since.elapsed() >= delay) {
                 return Ok(None);
             }
-            if warnings.allows() {
+            if let Some(PeerState::Foreign(other)) = states.iter().find(|state| matches!(state, PeerState::Foreign(_)))
+            {
+                if warnings.allows_about(*other) {
+                    activity_log::log_foreign_cluster(self.identity.cluster_id, *other);
+                }
+            } else if warnings.allows() {
                 let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
                 tracing::warn!(
                     peer_urls = ?missing.flat_map(|member| &member.peer_urls).collect::<Vec<_>>(),
@@ -144,6 +152,8 @@ impl<'a> EtcdCluster<'a> {
         let listening = member.peer_urls.iter().map(|url| peers.is_listening(url));
         if found.iter().any(|process| process.cluster_id == self.identity.cluster_id) {
             PeerState::Ready
+        } else if let Some(other) = found.iter().find(|process| process.cluster_id != 0) {
+            PeerState::Foreign(other.cluster_id)
         } else if found.is_empty() && futures::future::join_all(listening).await.contains(&true) {
             PeerState::Unidentified
         } else {

@@ -98,13 +98,7 @@ impl Monitor {
         else {
             return;
         };
-        tracing::warn!(
-            "waiting for the other members: those at their addresses belong to cluster {cluster_id:x}, and this member \
-             to cluster {:x}. If the whole cluster is being restored, this ends when the others are restored too. \
-             Otherwise, this data directory belongs to another cluster, or this member first started with another \
-             --initial-cluster or --initial-cluster-token",
-            self.local.identity.cluster_id
-        );
+        crate::transport::activity_log::log_foreign_cluster(self.local.identity.cluster_id, cluster_id);
     }
 
     /// Logs the unreachable members if there is no quorum without them. A grace period covers members that start at

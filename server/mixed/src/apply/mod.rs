@@ -31,9 +31,10 @@ use crate::compare::Digests;
 pub const V2_KEYS: &str = "the cluster has keys of the v2 API, which finalizing would lose, so delete them through a \
                            member that runs etcd with --enable-v2";
 
-/// The flags that affect how etcd applies entries. They must be the same on all members.
+/// This member's ID, and the flags that affect how etcd applies entries. Those must be the same on all members.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
+    pub member_id: u64,
     pub max_learners: usize,
     pub heartbeat: Duration,
     pub election: Duration,
@@ -229,8 +230,12 @@ mod tests {
         /// Starts with voter 1 and learner 2, added in one batch.
         fn new(version: &str) -> Self {
             let (_, writer) = Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap();
-            let settings =
-                Settings { max_learners: 2, heartbeat: Duration::from_millis(100), election: Duration::from_secs(1) };
+            let settings = Settings {
+                member_id: 1,
+                max_learners: 2,
+                heartbeat: Duration::from_millis(100),
+                election: Duration::from_secs(1),
+            };
             let mut this = Self(Applier::new(writer, settings).unwrap(), EtcdVersion::parse(version).unwrap());
             let entries = [1, 2].map(|id| wal::Entry {
                 kind: EntryKind::ConfChange,
@@ -323,6 +328,10 @@ mod tests {
         });
         assert_eq!((applier.apply(old, entries.to_vec()).unwrap().1, applier.store.applied().index), (Some(new), 3));
         assert_eq!((applier.apply(new, entries[1..].to_vec()).unwrap().1, applier.store.applied().index), (None, 5));
+
+        let Fixture(mut joiner, _) = Fixture::new("3.5.16");
+        joiner.settings.member_id = 9;
+        assert_eq!(joiner.apply(old, entries.to_vec()).unwrap().1, None);
     }
 
     #[test]

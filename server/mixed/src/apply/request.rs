@@ -44,7 +44,10 @@ pub(super) fn decode(
     if is_marker(&request) {
         return Ok((id, Effect::RecordDigest(request.id)));
     }
-    if let Some(version) = version::from_marker(&request) {
+    // A new member has its version from its peers. etcd may have been upgraded since an earlier marker.
+    if let Some(version) = version::from_marker(&request)
+        && membership::applied(store)?.members.contains_key(&settings.member_id)
+    {
         return Ok((id, Effect::SetVersion(version)));
     }
     // The other requests only look such a string up. They find nothing under the empty one either.

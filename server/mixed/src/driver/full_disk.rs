@@ -29,10 +29,12 @@ impl Driver {
         if self.handle.refuses_growth()
             && !self.status.is_learner
             && self.transport.peers().get(&self.raft.leader()).is_some_and(|leader| !leader.is_quorate)
-            && self.requested_leadership.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL)
+            && self.last_transfer.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL)
+            // Each member's request would abort the previous one.
+            && rand::random_ratio(1, 5)
         {
             tracing::warn!("requesting leadership to refuse puts, because no quorum has free disk space");
-            self.requested_leadership = Some(Instant::now());
+            self.last_transfer = Some(Instant::now());
             self.raft.transfer_leadership(self.handle.identity().member_id);
         }
     }

@@ -29,7 +29,10 @@ impl Driver {
                 self.raft.read_index(context);
             }
             Command::ReadIndex { .. } => command.decline(),
-            Command::Transfer(target) => self.raft.transfer_leadership(target),
+            Command::Transfer(target) => {
+                self.last_transfer = Some(Instant::now());
+                self.raft.transfer_leadership(target);
+            }
             Command::Purge => self.start_flushing(0),
             Command::Finalize => self.propose_finalize(),
             Command::Stop => self.exit = Some(Exit::Stopped),

@@ -132,7 +132,8 @@ struct Driver {
     /// The status as last published.
     status: Status,
     intent: Option<intent::Intent>,
-    requested_leadership: Option<Instant>,
+    /// When this member last requested the leadership, or gave it away.
+    last_transfer: Option<Instant>,
     exit: Option<Exit>,
 }
 
@@ -228,7 +229,7 @@ fn spawn(
         is_flush_due: store.flushed() < store.applied(),
         status: Status::default(),
         intent: None,
-        requested_leadership: None,
+        last_transfer: None,
         exit: None,
     };
     driver.publish();

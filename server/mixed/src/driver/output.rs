@@ -62,8 +62,7 @@ impl Driver {
                 self.storage.install(snapshot.prepared, position).await?;
                 drop(snapshot.dir);
                 // The snapshot may have skipped a change of the version.
-                let connected = self.transport.peers().into_values().filter(|peer| peer.active_since.is_some());
-                self.storage.set_version(connected.map(|peer| peer.version).fold(snapshot.version, Ord::min)).await?;
+                self.storage.set_version(snapshot.version).await?;
                 wal.purge_through(position, self.after_sync.callback()).await?;
                 self.requests.on_skipped_entries();
                 self.on_applied(Vec::new())?;
@@ -128,7 +127,9 @@ impl Driver {
     }
 
     pub(super) async fn purge(&mut self, index: u64) -> Result<(), Error> {
-        if let Some(start) = self.raft.purge(index) {
+        // A snapshot would make its receiver forget the intent.
+        let is_finalizing = self.intent.is_some() || self.raft.log().finalize_entry().is_some();
+        if !is_finalizing && let Some(start) = self.raft.purge(index) {
             // Nothing waits for a purge, and a failed WAL stops the process.
             self.storage.wal.purge_through(start, drop).await?;
         }

@@ -51,7 +51,8 @@ impl Storage {
         let (store, logged) = (writer.store(), wal.clone());
         writer.set_wal_index_source(move || logged.durable_index());
         let &consensus::Options { heartbeat, election, rules, .. } = options;
-        let applier = Applier::new(writer, Settings { max_learners: rules.max_learners, heartbeat, election })?;
+        let (member_id, max_learners) = (options.identity.member_id, rules.max_learners);
+        let applier = Applier::new(writer, Settings { member_id, max_learners, heartbeat, election })?;
         let (digests, summary) = (applier.digests.clone(), applier.summary.subscribe());
         let applier = Arc::new(Mutex::new(DedicatedThread::start("apply", Some(applier))?));
         Ok(Self {

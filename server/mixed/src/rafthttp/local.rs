@@ -1,7 +1,5 @@
 //! This member's side of all connections.
 
-use std::sync::atomic::AtomicBool;
-
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use quorate_consensus::CLUSTER_ID_HEADER;
@@ -10,6 +8,7 @@ use quorate_telemetry::throttle::Throttle;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::space::SnapshotPause;
 use super::{Error, Event, Options};
 use crate::message::{Kind, Message};
 
@@ -29,7 +28,7 @@ pub struct Local {
     pub stop: CancellationToken,
     pub refusal_warnings: Throttle,
     pub has_full_disk: watch::Sender<bool>,
-    pub lacks_snapshot_space: AtomicBool,
+    pub snapshot_pause: SnapshotPause,
     /// Empty until this member has applied its own addition.
     urls: Mutex<String>,
 }
@@ -49,7 +48,7 @@ impl Local {
             stop: CancellationToken::new(),
             refusal_warnings: Throttle::default(),
             has_full_disk: watch::Sender::new(false),
-            lacks_snapshot_space: AtomicBool::new(false),
+            snapshot_pause: SnapshotPause::default(),
             urls: Mutex::default(),
         }
     }

@@ -44,7 +44,7 @@ use self::peer::Peer;
 pub use self::routes::finalized_router;
 pub use self::snapshot::ReceivedSnapshot;
 use self::stream::Stream;
-use crate::message::{Kind, Message};
+use crate::message::Message;
 
 /// With this many peers, senders that aren't known members are refused.
 const PEERS_MAX: usize = 128;
@@ -130,9 +130,7 @@ impl Transport {
 
     /// Never blocks, and may drop the message.
     pub fn send(&self, message: Message) {
-        let is_paused = matches!(message.kind(), Kind::HeartbeatResp | Kind::AppResp)
-            && self.0.local.lacks_snapshot_space.load(Ordering::Relaxed);
-        if !is_paused
+        if !self.0.local.is_withheld(&message)
             && !self.is_muted()
             && let Ok(peer) = self.peer(message.to)
         {

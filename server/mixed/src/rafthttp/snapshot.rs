@@ -39,7 +39,7 @@ const IMPORT_BYTES_PER_S: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
     pub prepared: PreparedSnapshot,
-    /// The sender's version.
+    /// By whose rules the following entries apply.
     pub version: EtcdVersion,
     /// Must outlive the installation.
     pub dir: TransferDir,
@@ -153,14 +153,19 @@ pub async fn receive(State(transport): State<Transport>, sender: Sender, body: B
     tracing::info!(remote_snapshot_sender_id = from, incoming_snapshot_index = index, "receiving database snapshot");
     let free_bytes = local.free_bytes().await;
     match cancel.run_until_cancelled(import(&sender, &message, reader)).await.unwrap_or(Err(Error::Cancelled)) {
-        Ok(received) => {
+        Ok(mut received) => {
+            if !sender.server.is_quorate {
+                let etcd =
+                    transport.peers().into_values().filter(|peer| !peer.is_quorate && peer.active_since.is_some());
+                received.version = etcd.map(|peer| peer.version).fold(received.version, Ord::min);
+            }
             tracing::info!(
                 remote_snapshot_sender_id = from,
                 incoming_snapshot_index = index,
                 "received and saved database snapshot"
             );
             transfer.succeeded();
-            local.lacks_snapshot_space.store(false, Ordering::Relaxed);
+            local.resume_snapshots();
             local.report(Event::Snapshot(message, Box::new(received))).await;
             Ok(StatusCode::NO_CONTENT)
         }
@@ -172,7 +177,7 @@ pub async fn receive(State(transport): State<Transport>, sender: Sender, body: B
             let error = error_chain(&failure);
             tracing::warn!(remote_snapshot_sender_id = from, error, "failed to save incoming database snapshot");
             if failure.is_out_of_space() {
-                local.clone().pause_snapshots(free_bytes);
+                local.clone().pause_snapshots(peer.id, free_bytes);
             }
             Err(failure)
         }

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use quorate_format::go_size::format_size;
@@ -13,10 +14,18 @@ use quorate_telemetry::throttle::Throttle;
 use tokio::time::{sleep, timeout};
 
 use super::local::Local;
+use crate::message::{Kind, Message};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The leader's database may have shrunk by then.
-const RETRY_INTERVAL: Duration = Duration::from_hours(1);
+/// For each further failure, the pause is longer. The disk may have been full only briefly, or the database may shrink.
+const PAUSES: [Duration; 3] = [Duration::from_mins(2), Duration::from_mins(15), Duration::from_hours(1)];
+
+#[derive(Default)]
+pub struct SnapshotPause {
+    /// The ID of the leader that gets no responses, or 0. Another leader may not need to send a snapshot.
+    leader: AtomicU64,
+    failures: AtomicUsize,
+}
 
 impl Local {
     pub async fn free_bytes(&self) -> u64 {
@@ -25,18 +34,29 @@ impl Local {
     }
 
     /// Stops the responses to the leader until there is clearly more space than at the start of the failed transfer.
-    pub fn pause_snapshots(self: Arc<Self>, free_bytes: u64) {
-        if !self.lacks_snapshot_space.swap(true, Relaxed) {
+    pub fn pause_snapshots(self: Arc<Self>, leader: u64, free_bytes: u64) {
+        if self.snapshot_pause.leader.swap(leader, Relaxed) == 0 {
+            let pause = PAUSES[self.snapshot_pause.failures.fetch_add(1, Relaxed).min(PAUSES.len() - 1)];
             tokio::spawn(async move {
-                self.stop.run_until_cancelled(timeout(RETRY_INTERVAL, self.wait_for_space(free_bytes))).await;
-                self.lacks_snapshot_space.store(false, Relaxed);
+                self.stop.run_until_cancelled(timeout(pause, self.wait_for_space(free_bytes))).await;
+                self.snapshot_pause.leader.store(0, Relaxed);
             });
         }
     }
 
+    pub fn resume_snapshots(&self) {
+        self.snapshot_pause.leader.store(0, Relaxed);
+        self.snapshot_pause.failures.store(0, Relaxed);
+    }
+
+    pub fn is_withheld(&self, message: &Message) -> bool {
+        matches!(message.kind(), Kind::HeartbeatResp | Kind::AppResp)
+            && message.to == self.snapshot_pause.leader.load(Relaxed)
+    }
+
     async fn wait_for_space(&self, free_bytes: u64) {
         let (errors, wanted_bytes) = (Throttle::default(), free_bytes + free_bytes / 4);
-        while self.lacks_snapshot_space.load(Relaxed) && self.free_bytes().await <= wanted_bytes {
+        while self.snapshot_pause.leader.load(Relaxed) != 0 && self.free_bytes().await <= wanted_bytes {
             if errors.allows() {
                 tracing::error!(
                     free = format_size(free_bytes),

@@ -132,8 +132,12 @@ pub(crate) fn to_raft(
     let ConfState { voters, learners, .. } = cluster.conf_state();
     let conf_state = Some(raftpb::ConfState { voters, learners, auto_leave: Some(false), ..Default::default() });
     let metadata = raftpb::SnapshotMetadata { conf_state, index: Some(position.index), term: Some(position.term) };
-    let document = json!(Document { root, current_index: state.v2.index }).to_string();
-    raftpb::Snapshot { data: Some(document.into()), metadata: Some(metadata) }
+    let index = state.v2.index;
+    let mut document = json!(Document { root, current_index: index });
+    // etcd would otherwise keep its events, and watchers wouldn't learn that they have missed some.
+    document["WatcherHub"]["EventHistory"] =
+        json!({"Queue": {"Size": 0, "Front": 0, "Back": 0}, "StartIndex": index + 1, "LastIndex": index});
+    raftpb::Snapshot { data: Some(document.to_string().into()), metadata: Some(metadata) }
 }
 
 impl Node {

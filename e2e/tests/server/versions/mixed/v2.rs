@@ -71,6 +71,7 @@ async fn v2_store_survives_restart_snapshot_and_revert() {
     }
     mixed.switch(&[2], Upstream).await;
     assert_same_store(&mixed, 2).await;
+    assert_eq!(send(&mixed, 2, "GET", "expiring?wait=true&waitIndex=1").await["errorCode"], 401);
 }
 
 #[tokio::test]
