@@ -131,7 +131,7 @@ async fn verdicts_of_all(mixed: &Mixed, at: usize) -> BTreeMap<(&'static str, &'
 
 /// Returns whether a unary error and a stream's error have the fields of etcd 3.5. Authentication must be enabled.
 async fn has_legacy_errors(mixed: &Mixed, at: usize) -> [bool; 2] {
-    let gateway = Gateway::new(&mixed.member(at).client_url());
+    let gateway = Gateway::new(&mixed.member(at).endpoint());
     let unary = gateway.send("POST", "/v3/kv/put", "{}".to_owned()).await.unwrap();
     let stream = gateway.send("POST", "/v3/maintenance/snapshot", "{}".to_owned()).await.unwrap();
     [unary.body.contains(r#""error":"etcdserver: key is not provided""#), stream.body.contains("grpc_code")]
@@ -222,7 +222,7 @@ async fn shadow_refuses_with_code_that_makes_client_move_on() {
     let line = format!("--endpoints={} put key value", mixed.member(ETCD).client_url());
     mixed.etcdctl(QUORATE, &line).await.success().unwrap();
 
-    let gateway = Gateway::new(&mixed.member(QUORATE).client_url());
+    let gateway = Gateway::new(&mixed.member(QUORATE).endpoint());
     let (headers, body) = ([("user-agent", "Patroni/4.0.5")], r#"{"key":"YQ==","serializable":true}"#);
     let range = || gateway.send_with_headers("POST", "/v3/kv/range", &headers, body.to_owned());
     assert_eq!(range().await.unwrap().code, 307);
