@@ -202,7 +202,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if commit <= self.wal.purged().index {
             return Ok(types::log_id(self.wal.purged()));
         }
-        Ok(self.read(commit, commit + 1, usize::MAX)?.first().map(RaftEntry::log_id))
+        Ok(self.read_async(commit, commit + 1, usize::MAX).await?.first().map(RaftEntry::log_id))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
