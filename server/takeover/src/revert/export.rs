@@ -24,18 +24,24 @@ pub fn write(
         database.put(bucket, key, value)
     };
     let version = target.cluster_version.version();
-    put(Bucket::Cluster, CLUSTER_VERSION, version.as_bytes())?;
+    // A bucket's rows must come together, and the store may lack the version.
+    let mut cluster_rows = vec![(CLUSTER_VERSION.to_vec(), version.as_bytes().to_vec())];
     let exported = store.export(
         |_| member_rows(&cluster, mixed),
         |bucket, key, value| match (bucket, key) {
             (Bucket::Cluster, CLUSTER_VERSION) => Ok(()),
             // The other rows are the policy and a downgrade in progress. They end if all members are converted.
             (Bucket::Cluster, _) if !target.is_mixed => Ok(()),
+            (Bucket::Cluster, _) => {
+                cluster_rows.push((key.to_vec(), value.to_vec()));
+                Ok(())
+            }
             (Bucket::Meta, STORAGE_VERSION) if target.cluster_version < Release::V3_6 => Ok(()),
             (Bucket::Meta, STORAGE_VERSION) => put(bucket, key, version.as_bytes()),
             _ => put(bucket, key, value),
         },
     )?;
+    cluster_rows.iter().try_for_each(|(key, value)| put(Bucket::Cluster, key, value))?;
     database.finish()?.file.sync_all().map_err(Error::file(path))?;
     cluster.removed.extend(exported.removed);
     Ok(cluster)

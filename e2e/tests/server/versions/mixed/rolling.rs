@@ -112,6 +112,16 @@ async fn member_that_misses_upgrade_of_etcd_learns_the_rules_from_the_log() {
     assert!(follows(&mixed, 1).await);
 }
 
+#[tokio::test]
+async fn member_returns_to_etcd_during_downgrade() {
+    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+    mixed.switch(&[2], Quorate).await;
+    mixed.etcdctl(0, "downgrade enable 3.6").await.success().unwrap();
+    mixed.cluster.member(2).ready().await.unwrap();
+    mixed.switch(&[2], Upstream).await;
+    mixed.etcdctl(2, "downgrade cancel").await.success().unwrap();
+}
+
 async fn swap_in_place(release: &'static str) {
     let mut migration = Migration::start(release).await;
     migration.swap_all(Quorate).await;
