@@ -119,7 +119,10 @@ fn probe_router(admin: &Admin<Waiting>, access: admin::AccessRules) -> Router {
         let diverted = gateway::divert_patroni(&request.into_parts().0, &status);
         std::future::ready(diverted.unwrap_or_else(|| gateway::error_response(&status, gateway::ErrorFormat::Current)))
     });
-    let gateway = Router::new().route("/v3/{*path}", unavailable.clone()).route("/v3beta/{*path}", unavailable);
+    let gateway = Router::new()
+        .route("/v2/keys/{*key}", unavailable.clone())
+        .route("/v3/{*path}", unavailable.clone())
+        .route("/v3beta/{*path}", unavailable);
     let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
     admin.metrics_router().merge(admin.version_router()).merge(gateway).fallback(refuse).layer(access)
 }

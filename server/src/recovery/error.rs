@@ -29,6 +29,11 @@ pub enum Error {
          it again with an empty data directory. For a single member, try `etcdutl repair`, or restore a snapshot"
     )]
     Store(#[source] store::Error),
+    #[error(
+        "--force-new-cluster would finalize the takeover, and lose the keys of the v2 API. Run `etcdutl takeover revert` \
+         and start etcd with that flag, or add --discard-v2-keys"
+    )]
+    ForceLosesV2Keys,
     #[error("no space left on the member's disk to start: free some, or make it larger; nothing is lost")]
     DiskFull(#[source] Box<dyn std::error::Error + Send + Sync>),
     // Keep the start of this message: the Kubernetes operator of release 90d04af5 matches it to detect data loss.
@@ -121,6 +126,7 @@ impl Error {
             | Self::PeersLostData { .. }
             | Self::DuplicateMember { .. }
             | Self::CorruptCopy { .. }
+            | Self::ForceLosesV2Keys
             | Self::ForceRefused(_)
             | Self::ClusterHasQuorum(_)
             | Self::Force(_)

@@ -13,6 +13,7 @@ use quorate_consensus as consensus;
 use quorate_format::position::Position;
 use quorate_machine::mark;
 use quorate_member::identity::Identity;
+use quorate_store::Store;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) async fn force_if_due(
         &self,
         wal: &Wal,
-        applied: Position,
+        store: &Store,
         members: &[consensus::Member],
         identity: Identity,
     ) -> Result<(), Error> {
@@ -54,7 +55,13 @@ impl<H: Host> Recovery<'_, H> {
         let finalizes = self
             .data_dir
             .takeover()?
-            .is_some_and(|state| state.finalized.is_none_or(|entry| applied.index < entry.index));
+            .is_some_and(|state| state.finalized.is_none_or(|entry| store.applied().index < entry.index));
+        if finalizes
+            && !self.config.discard_v2_keys
+            && quorate_takeover::has_v2_keys(store, wal).map_err(crate::bootstrap::Error::from)?
+        {
+            return Err(Error::ForceLosesV2Keys);
+        }
         let peer_urls = to_strings(&self.config.advertise_peer_urls);
         force_new_cluster(wal, members, identity.member_id, peer_urls, finalizes).await?;
         Ok(self.data_dir.mark_forced()?)

@@ -210,7 +210,7 @@ impl<H: Host> Recovery<'_, H> {
             let info = BootstrapInfo::restarted(identity.member_id, identity.cluster_id);
             bootstrap::ensure_first_entry(self.config, self.dial, &wal, &info).await?;
         }
-        self.force_if_due(&wal, store.applied(), &members, identity).await?;
+        self.force_if_due(&wal, &store, &members, identity).await?;
         tracing::info!(
             local_member_id = format!("{:x}", identity.member_id),
             cluster_id = format!("{:x}", identity.cluster_id),

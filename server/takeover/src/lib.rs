@@ -31,6 +31,6 @@ pub use commit::write_marker;
 pub use error::Error;
 pub use import::{Import, ImportOptions};
 pub use layout::Layout;
-pub use mixed_state::{FINALIZE_INTENT, MixedState};
+pub use mixed_state::{FINALIZE_INTENT, MixedState, has_v2_keys};
 pub use revert::{RevertOutcome, revert};
 pub use space::Space;

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use quorate_store::{self as store, ExportView, MixedRow};
+use quorate_store::{self as store, ExportView, MixedRow, Store};
+use quorate_wal::{EntryKind, Wal};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::Error;
 use crate::etcd::Cluster;
-use crate::etcd::v2_store::V2Store;
+use crate::etcd::v2_store::{Request, V2Store};
+use crate::revert::for_each_entry;
 
 /// The entry that all members must have before the leader appends the finalize entry. It prevents their revert until
 /// the next blank entry, such as a new leader's. To etcd, it is a request that lists the alarms.
@@ -54,4 +57,18 @@ impl MixedState {
         listed.members.values_mut().for_each(|member| member.is_learner ^= self.mislisted.contains(&member.id));
         listed
     }
+}
+
+/// Returns whether a stopped mixed member has v2 keys at the end of its log.
+pub fn has_v2_keys(store: &Store, wal: &Wal) -> Result<bool, Error> {
+    let mut v2 = store.with_export_view(MixedState::load)?.v2;
+    for_each_entry(wal, store.applied().index, wal.last().index, |entry| {
+        if entry.kind == EntryKind::Normal
+            && let Ok(Some(request)) = Request::from_entry(&entry.data)
+        {
+            v2.apply(&request);
+        }
+        Ok(())
+    })?;
+    Ok(v2.keys().next().is_some())
 }

@@ -55,9 +55,11 @@ impl Inspection for Service {
         let (raft, auth) = (self.member.raft(), self.member.store().auth());
         caller.check_authenticated(&auth).map_err(status::auth)?;
         let members = super::members(&self.member).into_iter();
+        let mut warnings = raft.engine().takeover_warnings();
+        warnings.extend(raft.refuses_growth().then(|| "no quorum has free disk space, so free some".to_owned()));
         Ok(Response::new(ReportResponse {
             member_id: raft.identity().member_id,
-            warnings: raft.engine().takeover_warnings(),
+            warnings,
             tolerated: self.member.hook().tolerated.list(caller.check_admin(&auth).is_ok()),
             client_urls: members.map(|member| ClientUrls { member_id: member.id, urls: member.client_ur_ls }).collect(),
         }))

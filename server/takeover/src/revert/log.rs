@@ -116,7 +116,7 @@ pub fn copy(
     Ok(committed)
 }
 
-fn for_each(
+pub fn for_each(
     wal: &Wal,
     mut after: u64,
     last: u64,

@@ -17,6 +17,7 @@ use quorate_member::identity::Identity;
 use quorate_store::{self as store, Store};
 use quorate_wal::{self as wal, SEGMENT_BYTES, Wal};
 
+pub(crate) use self::log::for_each as for_each_entry;
 use self::target::Target;
 use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::Database;

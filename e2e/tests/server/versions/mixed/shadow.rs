@@ -153,6 +153,7 @@ async fn member_keeps_version_of_etcd_until_root_finalizes() {
     let status: Value = serde_json::from_str(&mixed.etcdctl(QUORATE, &line).await.success().unwrap()).unwrap();
     assert_eq!((status["stage"].as_str(), &status["etcd_version"]), (Some("shadow"), &versions[0]));
     assert_refused(&mixed, QUORATE, "takeover status", "user name is empty").await;
+    assert_refused(&mixed, ETCD, "takeover status", "add --user").await;
     assert_refused(&mixed, QUORATE, "--user=ann:secret takeover status", "add a voter to --endpoints").await;
     assert_refused(&mixed, ETCD, "--user=ann:secret takeover finalize", "permission denied").await;
     assert_refused(&mixed, ETCD, "--user=root:secret takeover finalize", "the takeover: member m0").await;

@@ -9,6 +9,7 @@ use rand::seq::IndexedRandom;
 use serde_json::Value;
 
 use super::{Mixed, retry};
+use crate::recovery::data_loss::failure_log;
 
 const ETCD: usize = 0;
 
@@ -83,7 +84,13 @@ async fn v2_keys_block_finalization_until_they_are_deleted() {
     send(&mixed, ETCD, "PUT", "key?value=kept").await;
     mixed.remove(ETCD).await;
     mixed.wait_for_stage(Stage::Ready).await;
-    assert!(mixed.etcdctl(1, "takeover status").await.success().unwrap().contains("v2 API"));
+    let status = mixed.etcdctl(1, "takeover status").await.success().unwrap();
+    assert!(status.contains("v2 API") && status.contains("Next: Fix"), "{status}");
+    let gateway = Gateway::new(&mixed.member(1).endpoint());
+    for (agent, code) in [("curl", 503), ("Patroni/4.0.5", 307)] {
+        let response = gateway.send_with_headers("GET", "/v2/keys/key", &[("user-agent", agent)], String::new()).await;
+        assert_eq!(response.unwrap().code, code);
+    }
     let refusal = mixed.etcdctl(1, "takeover finalize").await;
     assert!(refusal.code != 0 && refusal.stderr.contains("v2 API"), "{refusal:?}");
 
@@ -92,4 +99,18 @@ async fn v2_keys_block_finalization_until_they_are_deleted() {
     mixed.switch(&[2], Quorate).await;
     mixed.wait_for_stage(Stage::Ready).await;
     mixed.etcdctl(1, "takeover finalize").await.success().unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn forced_cluster_loses_v2_keys_only_with_consent() {
+    let mut mixed = Mixed::start("3.5", 2, &["--enable-v2"]).await;
+    mixed.switch(&[1], Quorate).await;
+    send(&mixed, ETCD, "PUT", "key?value=unflushed").await;
+    (0..2).for_each(|at| mixed.kill(at));
+    mixed.cluster.member(1).flag("--force-new-cluster");
+    mixed.cluster.launch(1).unwrap();
+    assert!(failure_log(&mut mixed.cluster, 1).await.contains("lose the keys of the v2 API"));
+    mixed.cluster.member(1).flag("--discard-v2-keys");
+    mixed.launch(&[1]).await;
 }

@@ -4,15 +4,17 @@
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
+use axum::routing::{any, get, put};
 use axum::{Json, Router};
 use quorate_activity::{Call, Kind};
 use quorate_consensus::{CLUSTER_ID_HEADER, Change};
 use quorate_proto::peer::RefusalReason;
 use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::apply::Rules;
 use quorate_store::auth::Caller;
 use serde::{Deserialize, Serialize};
 use tonic::metadata::MetadataMap;
@@ -22,6 +24,7 @@ use super::members;
 use crate::client::auth::Credentials;
 use crate::client::hook::PendingCall;
 use crate::client::member::Member;
+use crate::{admin, gateway};
 
 #[derive(Serialize)]
 struct MemberJson {
@@ -69,7 +72,20 @@ pub fn routes(member: Member) -> Router {
         .route("/v2/machines", get(machines))
         .layer(axum::middleware::from_fn_with_state(member.clone(), authorize))
         .layer(axum::middleware::from_fn_with_state(member.clone(), record))
+        .route("/v2/keys", any(refuse_keys))
+        .route("/v2/keys/", any(refuse_keys))
+        .route("/v2/keys/{*key}", any(refuse_keys))
         .with_state(member)
+}
+
+/// Clients of etcd 3.5 find this member in the member list. After a 404, they wouldn't try another.
+async fn refuse_keys(State(member): State<Member>, request: Parts) -> Response {
+    if !matches!(member.rules(), Rules::Etcd { minor: 5, .. }) {
+        return admin::not_found().await;
+    }
+    let status = Status::unavailable("this member runs Quorate, which doesn't serve v2 keys");
+    gateway::divert_patroni(&request, &status)
+        .unwrap_or_else(|| error_response(&member, StatusCode::SERVICE_UNAVAILABLE, status.message()))
 }
 
 fn credentials(request: &axum::extract::Request) -> Credentials {

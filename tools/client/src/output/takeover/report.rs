@@ -13,6 +13,8 @@ pub struct TakeoverReport {
     pub warnings: BTreeSet<String>,
     pub inventory: InventoryComparison,
     tolerated: Vec<ToleratedRequests>,
+    /// Whether a member has reported a warning.
+    is_blocked: bool,
 }
 
 /// The result of comparing users, roles and leases with an etcd member.
@@ -29,7 +31,13 @@ pub struct InventoryComparison {
 
 impl TakeoverReport {
     pub fn new(status: TakeoverStatus) -> Self {
-        Self { status, warnings: BTreeSet::new(), inventory: InventoryComparison::default(), tolerated: Vec::new() }
+        Self {
+            status,
+            warnings: BTreeSet::new(),
+            inventory: InventoryComparison::default(),
+            tolerated: Vec::new(),
+            is_blocked: false,
+        }
     }
 
     /// Adds the findings of one member.
@@ -37,6 +45,7 @@ impl TakeoverReport {
         fn key(row: &ToleratedRequests) -> [&String; 3] {
             [&row.address, &row.user, &row.method]
         }
+        self.is_blocked |= !report.warnings.is_empty();
         self.warnings.extend(report.warnings);
         for new in report.tolerated {
             match self.tolerated.binary_search_by(|row| key(row).cmp(&key(&new))) {
@@ -84,7 +93,9 @@ impl TakeoverReport {
     }
 
     fn next_step(&self) -> String {
-        let step = if self.inventory.differences.is_empty() || self.status.differs() {
+        let step = if self.is_blocked {
+            "Fix the causes of the warnings, before you switch a member or finalize.".to_owned()
+        } else if self.inventory.differences.is_empty() || self.status.differs() {
             self.status.next_step()
         } else {
             "Switch no more members. Replace the member whose users, roles or leases are wrong.".to_owned()

@@ -109,6 +109,9 @@ async fn fetch_statuses(
         match result {
             Ok(member) => found.push(member),
             Err(Error::Unsupported) => has_etcd = true,
+            Err(error) if error.message() == Some("etcdserver: user name is empty") => {
+                return Err(Failure::error(format!("{error}: add --user")));
+            }
             Err(error) => {
                 let (endpoint, reason) = (secret::address(endpoint), secret::urls(&error.explanation()));
                 eprintln!("Failed to get the takeover status of endpoint {endpoint} ({reason})");
