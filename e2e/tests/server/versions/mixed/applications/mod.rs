@@ -118,6 +118,10 @@ impl Run {
 
     async fn restart(&mut self, at: usize, flavour: Flavour) {
         self.log(&format!("m{at} restarts as {flavour}"));
+        // While etcd stops, its gateway can fail a renewal with code 2, and Patroni then demotes.
+        if self.mixed.member(at).flavour() == Upstream {
+            self.patroni.wait_for_renewal().await;
+        }
         let since_us = now_us();
         self.mixed.terminate(at).await;
         self.end_disruption(since_us).await;

@@ -48,10 +48,15 @@ impl Patroni {
         Self { process, start_time: start_time(&psql).await, psql, _ports: [api, postgresql] }
     }
 
-    /// Waits until Patroni renews its lock. Asserts that it has never demoted PostgreSQL.
     pub async fn assert_still_primary(&mut self) {
+        self.wait_for_renewal().await;
+        assert_eq!(start_time(&self.psql).await, self.start_time, "PostgreSQL restarted");
+    }
+
+    /// Waits until Patroni renews its lock. Asserts that it has never demoted PostgreSQL.
+    pub async fn wait_for_renewal(&mut self) {
         let before = self.process.log().matches(RENEWED).count();
-        wait::slowly_until("a renewal of Patroni's lock", TIMEOUT, async || {
+        wait::until("a renewal of Patroni's lock", TIMEOUT, async || {
             self.process.check_running()?;
             let log = self.process.log();
             assert!(!log.to_lowercase().contains("demot"), "Patroni demoted the primary:\n{log}");
@@ -59,7 +64,6 @@ impl Patroni {
         })
         .await
         .unwrap();
-        assert_eq!(start_time(&self.psql).await, self.start_time, "PostgreSQL restarted");
     }
 }
 
