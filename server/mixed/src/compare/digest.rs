@@ -88,9 +88,8 @@ impl Digests {
     /// Waits for the marker, probes the peers, and hashes the keys. Returns `None` if a compaction has interfered.
     pub async fn complete(&self, marker: u64, raft: &Handle) -> io::Result<Option<Digest>> {
         let find = |all: &VecDeque<(u64, Digest)>| all.iter().find(|(id, _)| *id == marker).cloned();
-        let _ =
-            tokio::time::timeout(raft.request_timeout(), self.recorded.subscribe().wait_for(|all| find(all).is_some()))
-                .await;
+        let timeout = raft.request_timeout();
+        let _ = tokio::time::timeout(timeout, self.recorded.subscribe().wait_for(|all| find(all).is_some())).await;
         let (_, digest) = find(&self.recorded.borrow()).ok_or_else(|| io::Error::other("it lags behind the leader"))?;
         let digest = Digest { unreachable: unreachable_peers(raft).await, ..digest };
         let (store, guard) = (self.store.clone(), self.hashing.clone().lock_owned().await);

@@ -88,9 +88,8 @@ fn describe_unreachable(status: &StatusResponse, digests: &BTreeMap<u64, Digest>
             .map(|(to, error)| (to, format!("{} from {} ({error})", name(status, *to), name(status, *from))))
     });
     let links = Vec::from_iter(BTreeMap::from_iter(links).into_values()).join(", ");
-    (!links.is_empty()).then(|| {
-        format!("Quorate's peer protocol doesn't reach {links}. It needs HTTP/2, so put any proxy between peers into TCP mode")
-    })
+    (!links.is_empty())
+        .then(|| format!("the native protocol doesn't reach {links}. It needs HTTP/2, so put any proxy into TCP mode"))
 }
 
 /// Describes how the digests differ. Returns `None` if that is unknown, because a compaction came between the hashes.

@@ -200,7 +200,7 @@ async fn permissions_follow_etcd_3_7_until_finalized() {
 
 #[tokio::test]
 async fn shadow_refuses_with_code_that_makes_client_move_on() {
-    let mut mixed = start("3.7").await;
+    let mixed = start("3.7").await;
     let client = Client::new(&mixed, QUORATE);
     for (version, unary) in [("", Code::Unavailable), ("3.5", Code::Unavailable), ("3.6", Code::FailedPrecondition)] {
         macro_rules! code {
