@@ -30,8 +30,8 @@ pub enum Error {
     )]
     Store(#[source] store::Error),
     #[error(
-        "--force-new-cluster would finalize the takeover, and lose the keys of the v2 API. Run `etcdutl takeover revert` \
-         and start etcd with that flag, or add --discard-v2-keys"
+        "--force-new-cluster would finalize the takeover, and lose the keys of the v2 API. Run `etcdutl takeover \
+         revert` and start etcd with that flag, or add --discard-v2-keys"
     )]
     ForceLosesV2Keys,
     #[error("no space left on the member's disk to start: free some, or make it larger; nothing is lost")]

@@ -63,8 +63,8 @@ pub enum Error {
     InUse,
     #[error(
         "it has keys of the v2 API, which Quorate doesn't serve: {examples} ({count} in all). Save them with `etcdutl \
-         takeover export-v2`, then start with --discard-v2-keys. If other members keep running, delete the keys through \
-         etcd instead"
+         takeover export-v2`, then start with --discard-v2-keys. If other members keep running, delete the keys \
+         through etcd instead"
     )]
     V2Keys { count: usize, examples: String },
     #[error(

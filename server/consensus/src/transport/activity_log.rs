@@ -36,10 +36,10 @@ pub fn log_unhealthy(peer: u64, error: impl Display) {
 pub fn log_foreign_cluster(own: u64, other: u64) {
     tracing::warn!(
         error = "cluster ID mismatch",
-        "waiting for the other members: those at their addresses belong to cluster {other:x}, and this member to cluster \
-         {own:x}. If the whole cluster is being restored, this ends when the others are restored too. Otherwise, this \
-         data directory belongs to another cluster, or this member first started with another --initial-cluster or \
-         --initial-cluster-token"
+        "waiting for the other members: those at their addresses belong to cluster {other:x}, and this member to \
+         cluster {own:x}. If the whole cluster is being restored, this ends when the others are restored too. \
+         Otherwise, this data directory belongs to another cluster, or this member first started with another \
+         --initial-cluster or --initial-cluster-token"
     );
 }
 
