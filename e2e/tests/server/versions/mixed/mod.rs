@@ -10,7 +10,7 @@ mod kube_apiserver;
 mod rolling;
 mod shadow;
 mod streams;
-mod v2;
+mod v2_store;
 mod voters;
 mod workload;
 
