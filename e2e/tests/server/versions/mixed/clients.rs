@@ -1,7 +1,6 @@
 //! Tests what clients meet in a mixed cluster, and what `etcdctl takeover status` says about them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
 use futures::{StreamExt, stream};
 use quorate_e2e::binaries::Flavour;
@@ -259,15 +258,9 @@ async fn status_names_planted_differences_but_no_concurrent_changes() {
     }
 
     mixed.terminate(ETCD).await;
-    let path = mixed.member(ETCD).data_dir().join("member/snap/db");
-    let mut database = fs::read(&path).unwrap();
-    // The second is the row of the lease, whose TTL starts at offset 3.
-    for (pattern, offset) in [(&b"/writable"[..], 1), (&b"\x08\x4d\x10\xa0\x8d\x06"[..], 3)] {
-        while let Some(at) = database.windows(pattern.len()).position(|bytes| bytes == pattern) {
-            database[at + offset] += 1;
-        }
-    }
-    fs::write(&path, database).unwrap();
+    mixed.corrupt(ETCD, b"/writable", 1);
+    // The row of the lease, whose TTL starts at offset 3.
+    mixed.corrupt(ETCD, b"\x08\x4d\x10\xa0\x8d\x06", 3);
     mixed.launch(&[ETCD]).await;
     let parts = [
         r#"Difference: role "app" permits"#,

@@ -170,9 +170,8 @@ impl Nemesis {
         let mixed = &mut self.mixed;
         // etcd 3.5 always keeps 5,000 entries.
         let entries = if (mixed.member(leader).flavour(), mixed.release) == (Upstream, "3.5") { 5500 } else { 300 };
-        let log = mixed.member(follower).log_file();
-        let count = || std::fs::read_to_string(&log).unwrap().matches("applied snapshot").count();
-        let (before, mut client) = (count(), mixed.client(leader).await);
+        let count = |mixed: &Mixed| mixed.logged(follower, "applied snapshot");
+        let (before, mut client) = (count(mixed), mixed.client(leader).await);
         // An election may get in the way. etcd also keeps its log for 30 s after it has sent a snapshot.
         retry("a snapshot", async || {
             mixed.cluster.transfer_leadership(leader).await.unwrap();
@@ -186,7 +185,7 @@ impl Nemesis {
             })
             .await;
             mixed.launch(&[follower]).await;
-            (count() > before).then_some(()).ok_or("no snapshot")
+            (count(mixed) > before).then_some(()).ok_or("no snapshot")
         })
         .await;
     }

@@ -31,15 +31,9 @@ async fn finalize_is_refused_until_keys_leases_users_and_roles_agree() {
     mixed.add_learner(LEARNER, Flavour::Upstream).await;
     mixed.terminate(LEARNER).await;
 
-    // bbolt has no checksums for data pages. Free pages may hold copies of a row.
-    let path = mixed.member(LEARNER).data_dir().join("member/snap/db");
-    let mut database = fs::read(&path).unwrap();
     for part in [b"some value", TTL.1, b"some key", b"$2a$04", b"\x04root"] {
-        while let Some(at) = database.windows(part.len()).position(|bytes| bytes == part) {
-            database[at + part.len() - 1] += 1;
-        }
+        mixed.corrupt(LEARNER, part, part.len() - 1);
     }
-    fs::write(&path, database).unwrap();
     mixed.swap(LEARNER, Flavour::Quorate).await;
     mixed.terminate(VOTER).await;
     mixed.swap(VOTER, Flavour::Quorate).await;

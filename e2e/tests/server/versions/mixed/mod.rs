@@ -20,7 +20,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_client::{Certificate, Client, Identity, MemberAddOptions, TlsOptions};
+use etcd_client::{Certificate, Client, Identity, MemberAddOptions, Permission, TlsOptions};
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::certs::{CertSpec, TestCa};
 use quorate_e2e::client::ctl::{Ctl, Output};
@@ -177,6 +177,17 @@ impl Mixed {
         fs::read_to_string(self.member(at).log_file()).unwrap_or_default().matches(text).count()
     }
 
+    /// Increments the byte at `offset` of a pattern in a stopped etcd's database. bbolt has no checksums for data
+    /// pages, so etcd doesn't notice. Free pages may hold copies of a row.
+    fn corrupt(&self, at: usize, pattern: &[u8], offset: usize) {
+        let path = self.member(at).data_dir().join("member/snap/db");
+        let mut database = fs::read(&path).unwrap();
+        while let Some(start) = database.windows(pattern.len()).position(|bytes| bytes == pattern) {
+            database[start + offset] += 1;
+        }
+        fs::write(&path, database).unwrap();
+    }
+
     /// Adds a learner in a free slot, starts it, and waits until it is healthy.
     async fn add_learner(&mut self, at: usize, flavour: Flavour) {
         println!("m{at} joins as {flavour}");
@@ -294,6 +305,17 @@ impl Drop for Mixed {
             eprintln!("the full logs are in {logs}");
         }
     }
+}
+
+/// Adds root, and a user who may read and write `prefix`.
+async fn add_users(root: &mut Client, user: &str, password: &str, prefix: &str) {
+    for name in ["root", user] {
+        retry("a role", async || or_applied(root.role_add(name).await, "already exists")).await;
+        retry("a user", async || or_applied(root.user_add(name, password, None).await, "already exists")).await;
+        retry("the user's role", async || root.user_grant_role(name, name).await).await;
+    }
+    let permission = Permission::read_write(prefix).with_prefix();
+    retry("a permission", async || root.role_grant_permission(user, permission.clone()).await).await;
 }
 
 /// Treats the error `applied` as a success, because it shows that an earlier attempt took effect.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, Permission};
+use etcd_client::Client;
 use quorate_e2e::binaries;
 use quorate_e2e::binaries::Flavour::{self, Quorate, Upstream};
 use quorate_proto::takeover::Stage;
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::workload::{Workload, put_leased};
-use super::{Mixed, TIMEOUT, or_applied, retry};
+use super::{Mixed, TIMEOUT, add_users, retry};
 use crate::versions::upgrade::SERVER_CEC0E9D6;
 
 const USER: &str = "app";
@@ -163,7 +163,8 @@ impl Migration {
         let flags = [&["--snapshot-count=100", "--bcrypt-cost=4"][..], by_release].concat();
         let mixed = Mixed::start_secured(release, 3, &flags).await;
         let mut root = mixed.leader_client().await;
-        enable_auth(&mut root).await;
+        add_users(&mut root, USER, PASSWORD, PREFIX).await;
+        retry("authentication", async || root.auth_enable().await).await;
         let (lease, mut renewals) = (put_leased(&mut root, "renewed", LEASE_TTL_SECONDS).await, JoinSet::new());
         for member in mixed.cluster.members() {
             let mut client = member.client().await.unwrap();
@@ -273,15 +274,4 @@ impl Migration {
         self.check_members().await;
         self.workload.finish(&self.mixed).await;
     }
-}
-
-async fn enable_auth(root: &mut Client) {
-    for name in ["root", USER] {
-        retry("a role", async || or_applied(root.role_add(name).await, "already exists")).await;
-        retry("a user", async || or_applied(root.user_add(name, PASSWORD, None).await, "already exists")).await;
-        retry("the user's role", async || root.user_grant_role(name, name).await).await;
-    }
-    let permission = Permission::read_write(PREFIX).with_prefix();
-    retry("a permission", async || root.role_grant_permission(USER, permission.clone()).await).await;
-    retry("authentication", async || root.auth_enable().await).await;
 }

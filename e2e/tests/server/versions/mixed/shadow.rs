@@ -82,13 +82,7 @@ async fn shadow_reports_first_differing_revision_without_alarming_etcd() {
 
     drop(client);
     mixed.terminate(ETCD).await;
-    // bbolt has no checksums for data pages, so etcd doesn't notice. Free pages may hold copies of the value.
-    let path = mixed.member(ETCD).data_dir().join("member/snap/db");
-    let mut database = fs::read(&path).unwrap();
-    while let Some(at) = database.windows(8).position(|bytes| bytes == b"value 13") {
-        database[at] = b'V';
-    }
-    fs::write(&path, database).unwrap();
+    mixed.corrupt(ETCD, b"value 13", 0);
     mixed.launch(&[ETCD]).await;
 
     let planted = compacted + 13;

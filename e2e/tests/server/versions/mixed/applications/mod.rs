@@ -7,14 +7,14 @@ mod patroni;
 
 use std::ops::Range;
 
-use etcd_client::{Permission, Txn, TxnOp};
+use etcd_client::{Txn, TxnOp};
 use quorate_e2e::binaries::Flavour::{self, Quorate, Upstream};
 use quorate_e2e::client::load::{Load, now_us};
 use quorate_proto::takeover::Stage;
 
 use self::failures::Failures;
 use self::patroni::Patroni;
-use super::{Mixed, or_applied, retry};
+use super::{Mixed, add_users, retry};
 
 const VOTERS: usize = 3;
 const LAST: usize = VOTERS - 1;
@@ -184,13 +184,7 @@ async fn fill(mixed: &Mixed) {
 
 async fn enable_auth(mixed: &Mixed) {
     let mut root = mixed.leader_client().await;
-    for name in ["root", "patroni"] {
-        retry("a role", async || or_applied(root.role_add(name).await, "already exists")).await;
-        retry("a user", async || or_applied(root.user_add(name, PASSWORD, None).await, "already exists")).await;
-        retry("the user's role", async || root.user_grant_role(name, name).await).await;
-    }
-    let permission = Permission::read_write("/service/").with_prefix();
-    retry("a permission", async || root.role_grant_permission("patroni", permission.clone()).await).await;
+    add_users(&mut root, "patroni", PASSWORD, "/service/").await;
     // etcd 3.5 may read a stale user until it has committed its batch, which a hash forces.
     for at in 0..VOTERS {
         let mut client = mixed.client(at).await;
