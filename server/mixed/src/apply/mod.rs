@@ -308,10 +308,11 @@ mod tests {
     #[test]
     fn updated_learner_is_validated_as_voter_if_etcd_clears_its_flag() {
         let update = encode_change(1, &Change::Update { id: 2, peer_urls: urls(9) }, &[]).unwrap();
-        for (version, is_cleared) in [("3.5.30", true), ("3.5.31", false)] {
+        for (version, is_cleared) in [("3.5.30", true), ("3.5.31", false), ("3.6.11", true), ("3.6.12", false)] {
             let mut fixture = Fixture::new(version);
             fixture.apply(EntryKind::ConfChange, update.clone()).unwrap().1.unwrap();
             let mut fixture = fixture.restart();
+            fixture.0.settings.max_learners = 1;
             assert_eq!(fixture.change(&add(3, true)).unwrap(), (!is_cleared).then_some(ChangeRefusal::TooManyLearners));
             assert_eq!(fixture.change(&Change::Promote(2)).unwrap(), is_cleared.then_some(ChangeRefusal::NotLearner));
             assert_eq!(fixture.members()[1], consensus::Member { id: 2, peer_urls: urls(9), is_learner: is_cleared });
