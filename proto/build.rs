@@ -70,7 +70,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     generate(servers, "served", &SERVED)?;
 
     // Members store these maps, and must encode them alike.
-    generate(tonic_prost_build::configure().btree_map(".quorate.tenants"), "both_sides", &BOTH_SIDES)?;
+    let both_sides = tonic_prost_build::configure().btree_map(".quorate.tenants");
+    generate(both_sides.extern_path(".authpb", "crate::authpb"), "both_sides", &BOTH_SIDES)?;
     describe("described.bin", &DESCRIBED)
 }
 

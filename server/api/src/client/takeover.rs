@@ -1,7 +1,7 @@
 //! The Takeover and Inspection services, which report and finalize the takeover of a running etcd cluster.
 
 use quorate_proto::takeover::inspection_server::Inspection;
-use quorate_proto::takeover::inventory_response::{Lease, Permission, Role, User};
+use quorate_proto::takeover::inventory_response::{Lease, Role, User};
 use quorate_proto::takeover::takeover_server::Takeover;
 use quorate_proto::takeover::{
     ClientUrls, FinalizeRequest, FinalizeResponse, InventoryRequest, InventoryResponse, ReportRequest, ReportResponse,
@@ -78,12 +78,7 @@ impl Inspection for Service {
 fn read_inventory(store: &Store) -> InventoryResponse {
     let auth = store.auth();
     let user = |name: &String| Some(User { name: name.clone(), roles: auth.user(name)?.roles.clone() });
-    let role = |name: &String| {
-        let granted = auth.role(name)?.key_permission.iter().cloned();
-        let granted =
-            granted.map(|one| Permission { perm_type: one.perm_type, key: one.key, range_end: one.range_end });
-        Some(Role { name: name.clone(), permissions: granted.collect() })
-    };
+    let role = |name: &String| Some(Role { name: name.clone(), permissions: auth.role(name)?.key_permission.clone() });
     InventoryResponse {
         auth_enabled: auth.enabled(),
         auth_revision: auth.revision(),

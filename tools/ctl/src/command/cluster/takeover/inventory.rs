@@ -5,6 +5,7 @@ use std::fmt;
 
 use futures::{StreamExt, stream};
 use quorate_client::{Client, Error};
+use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::takeover::InventoryRequest;
@@ -38,8 +39,7 @@ pub(super) async fn of_quorate(client: &mut Client) -> Result<Inventory, Error> 
     let mut items = Inventory::from([(Item::Auth, Some(auth(all.auth_enabled, all.auth_revision)))]);
     items.extend(all.users.into_iter().map(|user| (Item::User(user.name), Some(roles(user.roles)))));
     for role in all.roles {
-        let granted = role.permissions.iter().map(|one| permission(one.perm_type, &one.key, &one.range_end));
-        let details = permissions(&role.name, granted.collect());
+        let details = permissions(&role.name, &role.permissions);
         items.insert(Item::Role(role.name), Some(details));
     }
     items.extend(all.leases.iter().map(|lease| (Item::Lease(lease.id), Some(ttl(lease.granted_ttl_s)))));
@@ -86,8 +86,7 @@ async fn read_details(mut client: Client, item: Item) -> Result<(Item, Option<St
         Item::User(name) => Some(roles(client.call(pb::AuthUserGetRequest { name: name.clone() }).await?.roles)),
         Item::Role(name) => {
             let granted = client.call(pb::AuthRoleGetRequest { role: name.clone() }).await?.perm;
-            let granted = granted.iter().map(|one| permission(one.perm_type, &one.key, &one.range_end));
-            Some(permissions(name, granted.collect()))
+            Some(permissions(name, &granted))
         }
         Item::Lease(id) => {
             let ttl_s = client.call(pb::LeaseTimeToLiveRequest { id: *id, keys: false }).await?.granted_ttl;
@@ -107,17 +106,19 @@ fn roles(mut names: Vec<String>) -> String {
     format!("has the roles {names:?}")
 }
 
-fn permissions(role: &str, mut granted: Vec<String>) -> String {
+fn permissions(role: &str, granted: &[Permission]) -> String {
     // etcd doesn't return what is stored for root.
     if role == "root" {
         return "permits everything".to_owned();
     }
+    let mut granted: Vec<_> = granted.iter().map(permission).collect();
     granted.sort();
     format!("permits [{}]", granted.join(", "))
 }
 
-fn permission(access: i32, key: &[u8], range_end: &[u8]) -> String {
-    let access = Type::try_from(access).map_or_else(|_| access.to_string(), |known| known.as_str_name().to_owned());
+fn permission(Permission { perm_type, key, range_end }: &Permission) -> String {
+    let access =
+        Type::try_from(*perm_type).map_or_else(|_| perm_type.to_string(), |known| known.as_str_name().to_owned());
     let end = if range_end.is_empty() { String::new() } else { format!(" to \"{}\"", range_end.escape_ascii()) };
     format!("{access} \"{}\"{end}", key.escape_ascii())
 }
