@@ -108,7 +108,8 @@ impl Run<'_> {
         })
         .await?;
         for (log, earlier) in logs(self.cluster).zip(earlier_lines) {
-            self.report.record_usage(Resource::LogLines, (log.lines().count() - earlier) as u64);
+            let lines = log.lines().skip(earlier).filter(|line| !is_refused_put(&trial, line));
+            self.report.record_usage(Resource::LogLines, lines.count() as u64);
             self.report
                 .record_usage(Resource::LongComputations, log.matches("a long computation delayed").count() as u64);
         }
@@ -240,6 +241,13 @@ async fn settled_metrics(cluster: &Cluster) -> BTreeMap<usize, String> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Both servers log each put that an alarm refuses. On nearly full disks, only ours raises one.
+fn is_refused_put(trial: &Trial, line: &str) -> bool {
+    trial.has(Condition::NearlyFullDisks)
+        && line.contains("failed to apply request")
+        && [events::NO_SPACE, "no space"].iter().any(|error| line.contains(error))
 }
 
 fn logs(cluster: &Cluster) -> impl Iterator<Item = String> {

@@ -5,6 +5,7 @@
 
 mod compaction;
 mod corruption;
+mod disk_alarm;
 mod full_disk;
 mod lease;
 mod memory;
@@ -17,6 +18,7 @@ pub use corruption::{
     CorruptionChecker, check_compact_hashes, check_on_checksum_mismatch, initial_corruption_check,
     is_comparable_with_etcd, periodic_corruption_check,
 };
+pub use disk_alarm::maintain_disk_alarm;
 pub use full_disk::{wait_for_space, watch_disks};
 pub use lease::{ExpiryObserver, Lessor, Revocation};
 pub use memory::{evict_old_events, flush_when_idle};

@@ -13,6 +13,7 @@ use quorate_proto::served::etcdserverpb::InternalRaftRequest;
 use quorate_proto::takeover::{self, Comparison, Server, Stage, StatusResponse};
 use quorate_store::Store;
 use quorate_store::apply::{Response, Rules};
+use quorate_store::auth::name;
 use quorate_wal::{EntryKind, Wal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -77,7 +78,7 @@ impl Engine for MixedEngine {
             etcd_version: Some(version),
             early_cluster_version: false,
             checks_at_apply: false,
-            txn_range_checks: Rules::Etcd { minor: version.minor, patch: version.patch }.checks_txn_ranges(),
+            txn_range_checks: Rules::from(version).checks_txn_ranges(),
             // etcd's tokens have the index before that of their entry.
             token_index_lag: 1,
             // By default, an etcd leader wouldn't clear a checkpoint when it renews the lease.
@@ -96,6 +97,12 @@ impl Engine for MixedEngine {
 
     fn accepts_peer_url(&self, url: &str) -> bool {
         validate::is_safe_url(url)
+    }
+
+    fn needs_disk_alarm(&self) -> bool {
+        // An alarm turns off the permission checks of etcd 3.5.
+        let is_safe = self.state.borrow().etcd_version.minor > 5 || !self.store.auth().enabled();
+        is_safe && self.transport.peers().values().any(|peer| !peer.is_quorate)
     }
 
     async fn propose(&self, leader: u64, _term: u64, id: u64, data: Bytes) -> Result<Response, Error> {
@@ -206,7 +213,15 @@ impl Engine for MixedEngine {
                 "etcd lists member {id:x} with the wrong role since a `member update`, so remove it and add it again"
             )
         });
-        mislisted.chain(summary.has_v2_keys.then(|| V2_KEYS.to_owned())).collect()
+        let auth = self.store.auth();
+        let users = auth.users().filter(|user| name::is_escaped(user)).map(|user| {
+            let user = name::unescape(user);
+            format!(
+                "user \"{}\" can't log in at Quorate members, because the name isn't UTF-8, so replace that user",
+                user.escape_ascii()
+            )
+        });
+        mislisted.chain(users).chain(summary.has_v2_keys.then(|| V2_KEYS.to_owned())).collect()
     }
 
     async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error> {

@@ -77,6 +77,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<DiskStatus> + Send + 'static>(
     let downgrade = jobs::monitor_downgrade(raft.clone(), store.clone(), dial.clone(), config.downgrade_check_time);
     let compaction = jobs::compact_periodically(raft.clone(), store.clone(), config.auto_compaction);
     let space = jobs::watch_disks(raft.clone(), store.clone(), check_space, disk_full_gate.clone());
+    let alarm = jobs::maintain_disk_alarm(raft.clone(), store.clone());
     let events = jobs::evict_old_events(store.clone());
     let rows = jobs::flush_when_idle(raft.clone(), store.clone());
     let peers = recovery::record_peers(raft.identity().member_id, raft.watch_status(), data_dir.clone());
@@ -96,6 +97,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<DiskStatus> + Send + 'static>(
         compactions.boxed(),
         checksums.boxed(),
         space.boxed(),
+        alarm.boxed(),
         events.boxed(),
         rows.boxed(),
         peers.boxed(),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_proto::authpb::{Role, User};
+use quorate_proto::authpb::Role;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::served::etcdserverpb as pb;
 
-use super::auth::{AuthStore, row};
+use super::auth::{AuthStore, name, row};
 use super::backend::{Backend, Family, View, try_scan};
 use super::cluster::Downgrade;
 use super::error::Error;
@@ -140,14 +140,12 @@ fn restore_auth(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
     }
     for_each(backend, Family::AuthUsers, |key, value| {
         state.rows_bytes += row_bytes(Family::AuthUsers, key.len(), value.len());
-        let name = String::from_utf8(key.to_vec()).map_err(|_| corrupt(Family::AuthUsers))?;
-        auth_store.users.insert(name, User::decode(value).map_err(|_| corrupt(Family::AuthUsers))?);
+        auth_store.users.insert(name::escape(key), name::decode_user(value).map_err(|_| corrupt(Family::AuthUsers))?);
         Ok(())
     })?;
     for_each(backend, Family::AuthRoles, |key, value| {
         state.rows_bytes += row_bytes(Family::AuthRoles, key.len(), value.len());
-        let name = String::from_utf8(key.to_vec()).map_err(|_| corrupt(Family::AuthRoles))?;
-        auth_store.roles.insert(name, Role::decode(value).map_err(|_| corrupt(Family::AuthRoles))?);
+        auth_store.roles.insert(name::escape(key), Role::decode(value).map_err(|_| corrupt(Family::AuthRoles))?);
         Ok(())
     })?;
     auth_store.rebuild_permissions();

@@ -280,16 +280,17 @@ impl Member {
         request: Box<pb::InternalRaftRequest>,
     ) -> Result<apply::Response, Status> {
         const MAX_ATTEMPTS: usize = 3;
-        self.0.raft.engine().validate(&request)?;
         let mut attempt = 1;
         loop {
             let caller = self.identify(credentials).await?;
             if caller.revision == 0 {
+                self.0.raft.engine().validate(&request)?;
                 return self.submit(credentials, request).await.map_err(status::raft);
             }
             let (username, auth_revision) = (caller.name, caller.revision);
             let mut request = request.clone();
             request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
+            self.0.raft.engine().validate(&request)?;
             match self.submit(credentials, request).await {
                 // The auth revision changed before apply, so the request had no effect. Re-authenticate and retry.
                 Err(consensus::Error::Refused(store::RequestError::Auth(AuthError::OldRevision)))

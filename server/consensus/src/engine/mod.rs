@@ -41,6 +41,11 @@ pub trait Engine: Any + Send + Sync {
         true
     }
 
+    /// Returns whether some member reports full disks to its clients only while a `NOSPACE` alarm is raised.
+    fn needs_disk_alarm(&self) -> bool {
+        false
+    }
+
     /// Passes the encoded request `id` to the `leader` of `term`. Returns the result of applying it on this member.
     async fn propose(&self, leader: u64, term: u64, id: u64, data: Bytes) -> Result<apply::Response, Error>;
 

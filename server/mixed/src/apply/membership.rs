@@ -10,13 +10,13 @@ use quorate_proto::raftpb::ConfChangeType::{
     ConfChangeUpdateNode as Update,
 };
 use quorate_store::Store;
-use quorate_store::apply::Payload;
+use quorate_store::apply::{Payload, Rules};
 use quorate_takeover::MixedState;
 use quorate_takeover::etcd::Mismatches;
 use quorate_takeover::etcd::cluster::{Cluster, Invalid, Member};
 use serde_json::json;
 
-use super::{Effect, Settings, Unsupported, malformed, rules};
+use super::{Effect, Settings, Unsupported, malformed};
 
 /// Encodes a change as etcd's `ConfChange`. Returns `None` for a replacement, which etcd doesn't have.
 pub fn encode_change(request_id: u64, change: &Change, members: &[consensus::Member]) -> Option<Bytes> {
@@ -66,7 +66,7 @@ pub(super) fn change(
         if context.id != id {
             return Err(malformed("its context names another member"));
         }
-        if kind == Update && !rules(version).keeps_learner_on_update() {
+        if kind == Update && !Rules::from(version).keeps_learner_on_update() {
             member.is_learner = context.is_learner;
         }
     }

@@ -1,12 +1,10 @@
 //! Applies etcd's raw entries to the store, with the effect that they have in etcd.
 //!
 //! - [`request`]: normal entries, including the v2 requests of etcd 3.5.
-//! - [`lenient`]: requests that Go decodes, but prost rejects.
 //! - [`membership`]: membership changes, and the finalize entry.
 //!
 //! The differences that depend on the data are in the store's [`Rules`].
 
-mod lenient;
 mod membership;
 mod request;
 
@@ -17,14 +15,13 @@ use jiff::Timestamp;
 use quorate_consensus::{self as consensus, ChangeRefusal};
 use quorate_member::takeover::EtcdVersion;
 use quorate_store::apply::{Entry, Payload, Response, Rules};
-use quorate_store::auth::Caller;
 use quorate_store::{self as store, PreparedSnapshot, Store, Writer};
 use quorate_takeover::MixedState;
+use quorate_takeover::etcd::lenient;
 use quorate_wal::{self as wal, EntryKind};
 use tokio::sync::watch;
 
 pub use membership::encode_change;
-pub use request::grows_data;
 
 use crate::compare::Digests;
 
@@ -61,10 +58,8 @@ pub enum Unsupported {
     Malformed(String),
     #[error("the entry has an unknown kind of request")]
     UnknownRequest,
-    #[error("the entry nests more than {} transactions", lenient::MAX_TXN_DEPTH)]
-    TooDeep,
-    #[error("the entry has a user name, role name or password that isn't UTF-8")]
-    NotUtf8,
+    #[error(transparent)]
+    Request(#[from] lenient::Error),
     #[error("the entry leaves no voter")]
     NoVoter,
 }
@@ -78,8 +73,6 @@ enum Effect {
     Apply(Payload),
     /// Nothing, because etcd skips the membership change.
     Refuse(ChangeRefusal),
-    /// It stores a string that isn't UTF-8, if this caller is an admin.
-    StoreInvalidUtf8(Caller),
     /// Nothing, but the member records its digest under this marker's ID.
     RecordDigest(u64),
     /// Later entries follow this release's rules.
@@ -123,7 +116,7 @@ impl Applier {
         version: EtcdVersion,
         entries: Vec<wal::Entry>,
     ) -> Result<(Vec<Applied>, Option<EtcdVersion>), Error> {
-        self.writer.set_rules(rules(version));
+        self.writer.set_rules(version.into());
         let mut results = Vec::with_capacity(entries.len());
         let mut batch = Vec::with_capacity(entries.len());
         for wal::Entry { kind, position, data } in entries {
@@ -153,10 +146,6 @@ impl Applier {
                 Effect::SetVersion(next) if next != version => return Ok((results, Some(next))),
                 Effect::SetVersion(_) => (Payload::Blank, None),
                 Effect::Refuse(refusal) => (Payload::Blank, Some(refusal)),
-                Effect::StoreInvalidUtf8(caller) if caller.check_admin(&self.store.auth()).is_err() => {
-                    (Payload::Blank, None)
-                }
-                Effect::StoreInvalidUtf8(_) => return Err(unsupported(Unsupported::NotUtf8)),
                 Effect::RecordDigest(marker) => {
                     self.digests.record(marker, &membership::applied(&self.store).map_err(unsupported)?);
                     (Payload::Blank, None)
@@ -205,10 +194,6 @@ impl Applier {
 
 /// Decoded entries, each with its ID and the reason why it is skipped, if it is.
 type Batch = Vec<((u64, Option<ChangeRefusal>), Entry)>;
-
-fn rules(version: EtcdVersion) -> Rules {
-    Rules::Etcd { minor: version.minor, patch: version.patch }
-}
 
 #[cfg(test)]
 mod tests {
@@ -392,7 +377,10 @@ mod tests {
         let mut fixture = Fixture::new("3.7.0");
         fixture.request(nested(MAX_TXN_DEPTH)).unwrap();
         assert_eq!(fixture.0.store.key_count(), 1);
-        assert!(matches!(fixture.request(nested(MAX_TXN_DEPTH + 1)), Err(Unsupported::TooDeep)));
+        assert!(matches!(
+            fixture.request(nested(MAX_TXN_DEPTH + 1)),
+            Err(Unsupported::Request(lenient::Error::TooDeep))
+        ));
     }
 
     #[test]
@@ -404,9 +392,11 @@ mod tests {
             .unwrap();
         assert_eq!(fixture.0.store.key_count(), 1);
         let [add_user, delete_user, unknown] = [1100, 1101, 5000].map(|tag| wrap(tag, &wrap(1, b"\xff")));
-        fixture.request(delete_user).unwrap();
-        assert!(matches!(fixture.request(add_user), Err(Unsupported::NotUtf8)));
+        for (request, users) in [(add_user, 1), (delete_user, 0)] {
+            fixture.request(request).unwrap();
+            assert_eq!(fixture.0.store.auth().users().count(), users);
+        }
         assert!(matches!(fixture.request(unknown), Err(Unsupported::UnknownRequest)));
-        assert!(matches!(fixture.request(vec![0x22, 9]), Err(Unsupported::Malformed(_))));
+        assert!(matches!(fixture.request(vec![0x22, 9]), Err(Unsupported::Request(lenient::Error::Malformed(_)))));
     }
 }

@@ -3,12 +3,10 @@
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
-use quorate_store::apply::{self, Payload, Rules};
-use quorate_store::auth::Caller;
-use quorate_takeover::etcd::{replay, v2_store};
+use quorate_store::apply::Payload;
+use quorate_takeover::etcd::{lenient, replay, v2_store};
 use quorate_takeover::{FINALIZE_INTENT, MixedState};
 
-use super::lenient::Decoder;
 use super::{Effect, Settings, Unsupported, malformed, membership};
 use crate::compare::is_marker;
 use crate::version;
@@ -25,9 +23,8 @@ pub(super) fn decode(
         state.is_finalizing = !data.is_empty();
         return Ok((0, Effect::ApplyWithState(Payload::Blank)));
     }
-    let mut decoder = Decoder::default();
     let mut request = match v2_store::Request::from_entry(data).map_err(malformed)? {
-        None => decoder.request(data)?,
+        None => lenient::decode_request(data)?,
         Some(v2) => match replay::to_v3(&v2).map_err(malformed)? {
             Some(converted) => converted,
             None => {
@@ -50,14 +47,6 @@ pub(super) fn decode(
     {
         return Ok((id, Effect::SetVersion(version)));
     }
-    // The other requests only look such a string up. They find nothing under the empty one either.
-    if decoder.has_dropped_string
-        && (request.auth_user_add.is_some()
-            || request.auth_role_add.is_some()
-            || request.auth_user_change_password.is_some())
-    {
-        return Ok((id, Effect::StoreInvalidUtf8(Caller::from_header(Some(header)))));
-    }
     request.header = Some(header);
     if let Some(set) = &request.cluster_member_attr_set
         && !membership::applied(store)?.members.contains_key(&set.member_id)
@@ -75,11 +64,6 @@ pub(super) fn decode(
         return Ok((id, Effect::ApplyWithState(Payload::Request(Box::new(request)))));
     }
     Ok((id, Effect::Apply(Payload::Request(Box::new(request)))))
-}
-
-/// Returns whether a native cluster refuses a request while most disks are full.
-pub fn grows_data(data: &Bytes) -> bool {
-    Decoder::default().request(data).is_ok_and(|request| apply::grows_data(&request, Rules::Native))
 }
 
 /// Returns 1.5 election timeouts, rounded as in etcd: down to heartbeats, then up to seconds.

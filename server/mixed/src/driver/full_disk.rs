@@ -1,15 +1,18 @@
 //! Stops the growth of the data while no quorum has free space.
 //!
-//! etcd members don't know that, so a Quorate member leads and drops their proposals. An alarm would give their clients
-//! a better error, but turns off the permission checks of etcd 3.5.
+//! etcd members don't know that, and propose even a put that an alarm refuses. So a Quorate member leads, and keeps
+//! their puts out of the Raft log.
 
 use std::time::Duration;
 
+use prost::Message;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::apply::{Rules, grows_data};
+use quorate_takeover::etcd::lenient::decode_request;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::apply::grows_data;
 
 /// The leader accepts no requests during a transfer.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,8 +24,18 @@ impl Driver {
         self.handle.set_peer_disks(&self.status, peers);
     }
 
-    pub(super) fn lacks_space_for(&self, proposal: &Entry) -> bool {
-        proposal.kind == EntryKind::Normal && self.handle.refuses_growth() && grows_data(&proposal.data)
+    /// Returns what to append for a peer's proposal. Without an entry, its client waits for a timeout.
+    pub(super) fn admit(&self, proposal: Entry) -> Option<Entry> {
+        if proposal.kind != EntryKind::Normal || !self.handle.refuses_growth() {
+            return Some(proposal);
+        }
+        match decode_request(&proposal.data) {
+            Ok(request) if grows_data(&request, Rules::Native) => {
+                let has_alarm = self.storage.store.alarms().iter().any(|one| one.alarm() == pb::AlarmType::Nospace);
+                has_alarm.then(|| Entry { data: refusal(&request).encode_to_vec().into(), ..proposal })
+            }
+            _ => Some(proposal),
+        }
     }
 
     pub(super) fn lead_if_disks_are_full(&mut self) {
@@ -38,4 +51,12 @@ impl Driver {
             self.raft.transfer_leadership(self.handle.identity().member_id);
         }
     }
+}
+
+/// Returns a small request with the ID of `request`, which `NOSPACE` refuses.
+///
+/// If the alarm ends first, it fails by its TTL. It must never succeed: etcd panics on a response of another type.
+fn refusal(request: &pb::InternalRaftRequest) -> pb::InternalRaftRequest {
+    let lease_grant = Some(pb::LeaseGrantRequest { id: 1, ttl: i64::MAX });
+    pb::InternalRaftRequest { id: request.id, header: request.header.clone(), lease_grant, ..Default::default() }
 }

@@ -107,7 +107,7 @@ impl Driver {
     fn on_proposal(&mut self, entry: Entry) {
         if entry.kind == EntryKind::ConfChangeV2 {
             self.propose_finalize();
-        } else if !self.lacks_space_for(&entry)
+        } else if let Some(entry) = self.admit(entry)
             && !self.raft.propose(entry.kind, entry.data.clone())
             && self.deferred.len() < QUEUE_CAPACITY
         {

@@ -12,7 +12,7 @@ use quorate_proto::served::etcdserverpb as pb;
 
 use super::{execution::Execution, rules};
 use crate::{
-    auth::{AuthError, AuthStore, ROOT, is_grantable, row},
+    auth::{AuthError, AuthStore, ROOT, is_grantable, name, row},
     backend::Family,
 };
 
@@ -66,14 +66,14 @@ pub(super) fn add_user(exec: &mut Execution<'_>, request: pb::AuthUserAddRequest
     if name.is_empty() {
         return Err(AuthError::UserEmpty);
     }
-    check_name(exec, &name)?;
+    let stored_name = stored_name(exec, &name)?;
     if exec.state.auth.user(&name).is_some() {
         return Err(AuthError::UserExists);
     }
     let options = options.unwrap_or_default();
     let password = if options.no_password { Bytes::new() } else { decode(exec, &hashed_password)? };
     tracing::info!(user_name = name, "added a user");
-    let user = User { name: Bytes::from(name), password, roles: Vec::new(), options: Some(options) };
+    let user = User { name: stored_name, password, roles: Vec::new(), options: Some(options) };
     put_user(exec, user);
     commit(exec);
     Ok(())
@@ -85,7 +85,7 @@ pub(super) fn delete_user(exec: &mut Execution<'_>, request: &pb::AuthUserDelete
         return Err(AuthError::InvalidManagement);
     }
     let old = auth_mut(exec).users.remove(name).ok_or(AuthError::UserNotFound)?;
-    exec.write_row(Family::AuthUsers, old.name.clone(), None, Some(old.encoded_len()));
+    exec.write_row(Family::AuthUsers, old.name.clone(), None, Some(name::encode_user(&old).len()));
     exec.state.tokens.invalidate_user(name);
     commit(exec);
     tracing::info!(user_name = name, user_roles = ?old.roles, "deleted a user");
@@ -147,12 +147,12 @@ pub(super) fn add_role(exec: &mut Execution<'_>, request: pb::AuthRoleAddRequest
     if name.is_empty() {
         return Err(AuthError::RoleEmpty);
     }
-    check_name(exec, &name)?;
+    let stored_name = stored_name(exec, &name)?;
     if exec.state.auth.role(&name).is_some() {
         return Err(AuthError::RoleExists);
     }
     tracing::info!(role_name = name, "created a role");
-    put_role(exec, Role { name: Bytes::from(name), key_permission: Vec::new() });
+    put_role(exec, Role { name: stored_name, key_permission: Vec::new() });
     commit(exec);
     Ok(())
 }
@@ -233,8 +233,9 @@ fn has_no_password(user: &User) -> bool {
 }
 
 /// etcd proposes names that bbolt can't store, and then exits without storing them. Quorate's API rejects them.
-fn check_name(exec: &Execution<'_>, name: &str) -> AuthResult {
-    if exec.rules.is_etcd() && name.len() > KEY_BYTES_MAX { Err(AuthError::NameTooLong) } else { Ok(()) }
+fn stored_name(exec: &Execution<'_>, name: &str) -> Result<Bytes, AuthError> {
+    let bytes = name::unescape(name);
+    if exec.rules.is_etcd() && bytes.len() > KEY_BYTES_MAX { Err(AuthError::NameTooLong) } else { Ok(bytes) }
 }
 
 fn decode(exec: &Execution<'_>, hashed_password: &str) -> Result<Bytes, AuthError> {
@@ -257,16 +258,14 @@ fn role(exec: &Execution<'_>, name: &str) -> Result<Role, AuthError> {
 }
 
 fn put_user(exec: &mut Execution<'_>, user: User) {
-    let name = String::from_utf8_lossy(&user.name).into_owned();
-    let (key, value) = (user.name.clone(), Bytes::from(user.encode_to_vec()));
-    let old = auth_mut(exec).users.insert(name, user).map(|old| old.encoded_len());
+    let (key, value) = (user.name.clone(), name::encode_user(&user));
+    let old = auth_mut(exec).users.insert(name::escape(&key), user).map(|old| name::encode_user(&old).len());
     exec.write_row(Family::AuthUsers, key, Some(value), old);
 }
 
 fn put_role(exec: &mut Execution<'_>, role: Role) {
-    let name = String::from_utf8_lossy(&role.name).into_owned();
     let (key, value) = (role.name.clone(), Bytes::from(role.encode_to_vec()));
-    let old = auth_mut(exec).roles.insert(name, role).map(|old| old.encoded_len());
+    let old = auth_mut(exec).roles.insert(name::escape(&key), role).map(|old| old.encoded_len());
     exec.write_row(Family::AuthRoles, key, Some(value), old);
 }
 

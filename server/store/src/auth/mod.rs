@@ -3,6 +3,7 @@
 
 mod caller;
 mod error;
+pub mod name;
 mod permissions;
 mod store;
 mod tokens;

@@ -5,11 +5,9 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use prost::Message;
 use quorate_format::bbolt::{Reader, RowWriter};
 use quorate_format::position::Position;
-use quorate_proto::authpb::User;
-use quorate_store::auth::ROOT;
+use quorate_store::auth::{ROOT, name};
 use quorate_store::{Bucket, MemberRows, POLICY_KEY};
 use serde::Deserialize;
 use serde_json::json;
@@ -127,8 +125,8 @@ impl Database {
     pub fn admins(&self) -> Result<BTreeSet<String>, Error> {
         let mut admins = BTreeSet::new();
         self.for_each(Bucket::AuthUsers, |name, value| {
-            if User::decode(value).map_err(|_| self.corrupt(name))?.roles.iter().any(|role| role == ROOT) {
-                admins.insert(String::from_utf8_lossy(name).into_owned());
+            if name::decode_user(value).map_err(|_| self.corrupt(name))?.roles.iter().any(|role| role == ROOT) {
+                admins.insert(name::escape(name));
             }
             Ok(())
         })?;

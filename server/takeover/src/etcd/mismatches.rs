@@ -27,8 +27,8 @@ impl Mismatches {
     }
 
     /// Returns a member that this version of etcd lists wrongly.
-    pub fn first(&self, EtcdVersion { minor, patch, .. }: EtcdVersion) -> Option<u64> {
-        let clears_learner = !Rules::Etcd { minor, patch }.keeps_learner_on_update();
+    pub fn first(&self, version: EtcdVersion) -> Option<u64> {
+        let clears_learner = !Rules::from(version).keeps_learner_on_update();
         self.known.first().or(self.possible.first().filter(|_| clears_learner)).copied()
     }
 

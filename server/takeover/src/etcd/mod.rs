@@ -4,11 +4,13 @@
 //! - [`wal`]: the hard state and the Raft log.
 //! - [`snap`], [`v2_store`]: the v2 store, and Raft's configuration up to 3.6. The database may list other members.
 //! - [`replay`], [`cluster`]: follow the members and the v2 store through the log, and convert its entries.
+//! - [`lenient`]: decodes the requests that Go accepts, but prost rejects.
 //! - [`mismatches`]: where etcd's member list differs from Raft's configuration.
 
 pub mod cluster;
 pub(crate) mod database;
 mod dir;
+pub mod lenient;
 mod mismatches;
 pub mod replay;
 pub(crate) mod snap;

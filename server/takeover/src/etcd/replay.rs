@@ -17,7 +17,7 @@ use quorate_store::auth::ROOT;
 
 use super::cluster::parse_id;
 use super::v2_store::{self, V2Store};
-use super::{Cluster, Member, Mismatches, Release};
+use super::{Cluster, Member, Mismatches, Release, lenient};
 use crate::Error;
 
 /// etcd's default for `--bcrypt-cost`.
@@ -52,7 +52,7 @@ enum Effect {
     Membership,
     Request(Box<InternalRaftRequest>),
     /// A request that Quorate can't decode. That is harmless if etcd has applied it.
-    Unknown(prost::DecodeError),
+    Unknown(lenient::Error),
 }
 
 impl Replay {
@@ -67,7 +67,9 @@ impl Replay {
         let (entry_type, data) = match self.step(entry, None)? {
             Effect::None => (EntryType::Normal, Bytes::new()),
             Effect::Membership => (EntryType::ConfChangeV2, self.cluster.to_membership()),
-            Effect::Request(_) if Position::new(term, index) <= self.last_reverted => return Ok(entry.clone()),
+            Effect::Request(_) if Position::new(term, index) <= self.last_reverted => {
+                (EntryType::Normal, entry.data.clone())
+            }
             Effect::Request(mut request) => {
                 adapt_caller(&mut request, &self.admins);
                 hash_password(&mut request, index).map_err(Error::entry(index))?;
@@ -78,6 +80,10 @@ impl Replay {
             }
             Effect::Unknown(error) => return Err(Error::entry(index)(error)),
         };
+        // A native member decodes strictly, and so allows fewer nested transactions.
+        if entry_type == EntryType::Normal {
+            InternalRaftRequest::decode(data.clone()).map_err(Error::entry(index))?;
+        }
         Ok(Entry { entry_type, term, index, data })
     }
 
@@ -90,8 +96,7 @@ impl Replay {
             EntryType::Normal if data.is_empty() => Ok(Effect::None),
             EntryType::Normal => match v2_store::Request::from_entry(data).map_err(Error::entry(index))? {
                 Some(request) => self.v2_request(&request).map_err(Error::entry(index)),
-                None => Ok(InternalRaftRequest::decode(data.clone())
-                    .map_or_else(Effect::Unknown, |request| self.request(request))),
+                None => Ok(lenient::decode_request(data).map_or_else(Effect::Unknown, |request| self.request(request))),
             },
             EntryType::ConfChange => {
                 let change = ConfChange::decode(data.clone()).map_err(Error::entry(index))?;
@@ -221,6 +226,7 @@ mod tests {
     use proptest::prelude::*;
     use quorate_proto::served::etcdserverpb::{AuthUserAddRequest, RequestHeader};
 
+    use super::lenient::wrap;
     use super::*;
 
     fn convert(entry_type: EntryType, data: Vec<u8>) -> Result<Entry, Error> {
@@ -247,6 +253,14 @@ mod tests {
             let converted = convert(EntryType::Normal, request.encode_to_vec()).unwrap();
             assert_eq!(InternalRaftRequest::decode(converted.data).unwrap().header.unwrap().auth_revision, expected);
         }
+    }
+
+    #[test]
+    fn request_is_converted_only_if_native_member_can_decode_it() {
+        let converted = convert(EntryType::Normal, wrap(1100, &wrap(1, b"\xff"))).unwrap();
+        assert_eq!(InternalRaftRequest::decode(converted.data).unwrap().auth_user_add.unwrap().name, "\u{fdd0}ff");
+        let nested = (0..100).fold(Vec::new(), |txn, _| wrap(2, &wrap(4, &txn)));
+        assert!(matches!(convert(EntryType::Normal, wrap(6, &nested)), Err(Error::Entry { index: 5, .. })));
     }
 
     proptest! {

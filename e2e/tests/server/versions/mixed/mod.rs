@@ -7,6 +7,7 @@ mod faults;
 mod finalize;
 mod full_disk;
 mod kube_apiserver;
+mod names;
 mod rolling;
 mod shadow;
 mod streams;

@@ -57,7 +57,7 @@ fn deciding_releases(member: &Member, request: &pb::InternalRaftRequest) -> Vec<
     if request.txn.is_some() {
         let members = member.raft().engine().takeover_status(member.raft()).members;
         let versions = members.iter().filter_map(|member| EtcdVersion::parse(&member.version));
-        releases.extend(versions.map(|version| Rules::Etcd { minor: version.minor, patch: version.patch }));
+        releases.extend(versions.map(Rules::from));
         releases.dedup();
     }
     releases

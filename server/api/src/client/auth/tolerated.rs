@@ -20,8 +20,7 @@ const MAX_USER_CHARS: usize = 128;
 impl Member {
     /// Returns whose permission checks apply to clients.
     pub(crate) fn rules(&self) -> Rules {
-        let version = self.raft().capabilities().etcd_version;
-        version.map_or(Rules::Native, |version| Rules::Etcd { minor: version.minor, patch: version.patch })
+        self.raft().capabilities().etcd_version.map_or(Rules::Native, Rules::from)
     }
 
     /// Returns the refusal if the rules have the check that caused it. Otherwise, counts the request.

@@ -6,6 +6,8 @@ pub(super) mod authorize;
 pub(super) mod grant;
 mod interval_tree;
 
+use quorate_format::version::EtcdVersion;
+
 /// Whose rules the store follows when it applies entries and calculates HashKV.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Rules {
@@ -13,6 +15,12 @@ pub enum Rules {
     Native,
     /// The rules of etcd 3.`minor`.`patch`.
     Etcd { minor: u32, patch: u32 },
+}
+
+impl From<EtcdVersion> for Rules {
+    fn from(EtcdVersion { major: _, minor, patch }: EtcdVersion) -> Self {
+        Self::Etcd { minor, patch }
+    }
 }
 
 /// Marks a release series that doesn't have a change.

@@ -115,7 +115,7 @@ async fn run_round(mixed: &mut Mixed, at: usize, operations: u64, seeds: &mut St
 }
 
 /// Returns the rows of a member's snapshot.
-async fn rows(mixed: &Mixed, root: &Client, at: usize) -> Result<BTreeSet<String>, String> {
+pub(super) async fn rows(mixed: &Mixed, root: &Client, at: usize) -> Result<BTreeSet<String>, String> {
     let chunks = rpc!(root.at(mixed, at), Maintenance.snapshot, pb::SnapshotRequest {});
     let (mut chunks, mut snapshot) = (chunks.map_err(|error| error.to_string())?, Vec::new());
     while let Some(chunk) = chunks.message().await.unwrap() {
