@@ -65,6 +65,10 @@ impl MixedEngine {
         timeout(self.timing.inactivity + 2 * self.timing.rpc, index).await.map_err(|_| Error::Timeout)?
     }
 
+    fn has_etcd_peer(&self) -> bool {
+        self.transport.peers().values().any(|peer| !peer.is_quorate)
+    }
+
     fn has_caught_up(&self, id: u64) -> bool {
         self.report.borrow().matched.get(&id).is_some_and(|matched| is_learner_ready(*matched, self.committed()))
     }
@@ -102,7 +106,7 @@ impl Engine for MixedEngine {
     fn needs_disk_alarm(&self) -> bool {
         // An alarm turns off the permission checks of etcd 3.5.
         let is_safe = self.state.borrow().etcd_version.minor > 5 || !self.store.auth().enabled();
-        is_safe && self.transport.peers().values().any(|peer| !peer.is_quorate)
+        is_safe && self.has_etcd_peer()
     }
 
     async fn propose(&self, leader: u64, _term: u64, id: u64, data: Bytes) -> Result<Response, Error> {
@@ -221,7 +225,11 @@ impl Engine for MixedEngine {
                 user.escape_ascii()
             )
         });
-        mislisted.chain(users).chain(summary.has_v2_keys.then(|| V2_KEYS.to_owned())).collect()
+        let awaits_compactions =
+            self.comparison.borrow().is_none() && self.has_etcd_peer() && compare::would_stall_etcd(&self.store);
+        let others = [(summary.has_v2_keys, V2_KEYS), (awaits_compactions, compare::NEEDS_COMPACTIONS)];
+        let others = others.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned());
+        mislisted.chain(users).chain(others).collect()
     }
 
     async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error> {

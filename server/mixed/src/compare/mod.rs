@@ -1,16 +1,20 @@
 //! Continuously compares this member's key history with its peers', and bisects to the first revision that differs.
 //!
 //! etcd can't commit to its backend while it hashes. So each round involves one [`peer`], preferably a follower, and
-//! rounds are rare if hashes are slow. A difference is only reported: it raises no alarm, and stops no member.
+//! rounds are rare if hashes are slow. A large database is compared only at a [`compaction`]. A difference is only
+//! reported: it raises no alarm, and stops no member.
 //!
 //! Before a finalization, [`finalize`] compares the [`digest`] of every member.
 
+mod compaction;
 mod digest;
 mod finalize;
 mod peer;
 
 use std::time::Duration;
 
+use compaction::CompactionHash;
+pub use compaction::{NEEDS_COMPACTIONS, would_stall_etcd};
 pub use digest::{Digest, Digests, is_marker};
 pub use finalize::obstacles;
 use peer::{Error, Peer, Verdict};
@@ -27,6 +31,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 /// The pauses after a round and before a bisection step, as multiples of the time that a comparison takes.
 const ROUND_FACTOR: u32 = 500;
 const BISECTION_FACTOR: u32 = 4;
+/// The same after a hash that costs etcd nothing.
+const COMPACTION_FACTOR: u32 = 10;
 /// A lower bound for the speed of hashing. Any further delay is latency, not load.
 const MIN_BYTES_PER_MS: u64 = 10_000;
 /// How often an unchanged outcome is logged.
@@ -34,7 +40,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Publishes each result to `result`. Runs until the future is dropped.
 pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender<Option<Comparison>>) {
-    let (mut pause, mut previous) = (MIN_INTERVAL / 2, 0);
+    let (mut pause, mut previous, mut compaction) = (MIN_INTERVAL / 2, 0, CompactionHash::default());
     let [results, skips, failures] = [LOG_INTERVAL; 3].map(Throttle::new);
     loop {
         sleep(std::mem::replace(&mut pause, MIN_INTERVAL)).await;
@@ -53,15 +59,22 @@ pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender
         let peer = Peer { raft: &raft, store: &store, dial: &dial, member, timeout: raft.request_timeout() + max_cost };
 
         let started = Instant::now();
-        let outcome = peer.compare(None).await;
+        let runs_etcd = status.members.iter().any(|one| one.id == previous && one.server() == Server::Etcd);
+        let (outcome, factor) = if runs_etcd && would_stall_etcd(&store) {
+            (peer.compare_compaction(&mut compaction).await.transpose(), COMPACTION_FACTOR)
+        } else {
+            (Some(peer.compare(None).await), ROUND_FACTOR)
+        };
         let cost = started.elapsed().min(max_cost);
-        pause = (cost * ROUND_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        pause = (cost * factor).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        let Some(outcome) = outcome else { continue };
         let comparison = match outcome {
+            Ok((revision, Verdict::Equal)) if revision < known.differing_revision => continue,
             Ok((revision, Verdict::Equal)) => Comparison { agreed_revision: revision, ..Default::default() },
             Ok((revision, Verdict::Different)) => {
                 let new =
                     Comparison { agreed_revision: 0, differing_revision: revision, differing_member_id: previous };
-                let difference = if known.differing_revision == 0 { new } else { known };
+                let difference = if (1..=revision).contains(&known.differing_revision) { known } else { new };
                 let peer = &peer;
                 let compare = move |revision| async move {
                     sleep(cost * BISECTION_FACTOR).await;

@@ -18,6 +18,8 @@ use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 use serde::Deserialize;
 
+use super::compaction::CompactionHash;
+
 const MAX_RESPONSE_BYTES: usize = 4 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +79,18 @@ impl Peer<'_> {
             verdict => verdict?,
         };
         Ok((revision, verdict))
+    }
+
+    /// Compares the histories up to a compaction, and also returns its revision. Returns `None` until there is one.
+    pub async fn compare_compaction(&self, hash: &mut CompactionHash) -> Result<Option<(i64, Verdict)>, Error> {
+        let Some(ours) = hash.poll(self.store).await? else { return Ok(None) };
+        let theirs = self.fetch(ours.hash_revision).await.map_err(Error::Request)?;
+        let verdict = match ours.hash == theirs.hash {
+            _ if ours.compact_revision != theirs.compact_revision => Verdict::Inconclusive,
+            true => Verdict::Equal,
+            false => Verdict::Different,
+        };
+        Ok(Some((ours.hash_revision, verdict)))
     }
 
     async fn fetch(&self, revision: i64) -> Result<HashResponse, BoxError> {

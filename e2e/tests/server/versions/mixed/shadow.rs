@@ -12,6 +12,8 @@ use super::{Mixed, retry};
 
 const ETCD: usize = 0;
 const QUORATE: usize = 1;
+const HASHED: &str = "hashed a compaction";
+const NO_HASHES: &str = "\netcd_mvcc_hash_rev_duration_seconds_count 0\n";
 const DIFFERS: &str = "key history differs from a peer";
 
 /// Overwrites the only key, and returns the revision.
@@ -103,6 +105,52 @@ async fn shadow_reports_first_differing_revision_without_alarming_etcd() {
     let newest = put(&mut client, "newest").await;
     compact(&mut client, newest).await;
     wait_for_agreement(&mixed, newest).await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn large_database_is_compared_without_making_etcd_hash_it() {
+    for release in ["3.5", "3.6", "3.7"] {
+        let mut mixed = Mixed::start(release, 1, &[]).await;
+        let mut client = mixed.client(ETCD).await;
+        for key in 0..270 {
+            client.put(key.to_string(), vec![0; 1 << 20], None).await.unwrap();
+        }
+        client.put("marked", "original", None).await.unwrap();
+        mixed.add_learner(QUORATE, Flavour::Quorate).await;
+        let status = async || mixed.etcdctl(ETCD, "takeover status").await.stdout;
+        retry("the warning", async || status().await.find("two compactions").ok_or("none")).await;
+        let agreed_revision = compact_anew(&mixed).await;
+        compact_after_hash(&mixed, 0).await;
+        wait_for_agreement(&mixed, agreed_revision).await;
+        assert_contains(&mixed.member(ETCD).get("/metrics").await.unwrap().1, NO_HASHES);
+
+        // A restart ends the shadow's pause.
+        mixed.terminate(QUORATE).await;
+        mixed.terminate(ETCD).await;
+        mixed.corrupt(ETCD, b"original", 0);
+        mixed.launch(&[ETCD]).await;
+        let differing_revision = compact_anew(&mixed).await;
+        let hashed = mixed.logged(QUORATE, HASHED);
+        mixed.launch(&[QUORATE]).await;
+        compact_after_hash(&mixed, hashed).await;
+        let differing_member_id = mixed.ids[&ETCD];
+        wait_for_comparison(&mixed, Comparison { agreed_revision: 0, differing_revision, differing_member_id }).await;
+        assert_contains(&mixed.member(ETCD).get("/metrics").await.unwrap().1, NO_HASHES);
+    }
+}
+
+async fn compact_anew(mixed: &Mixed) -> i64 {
+    let mut client = mixed.client(ETCD).await;
+    let revision = put(&mut client, "").await;
+    compact(&mut client, revision).await;
+    revision
+}
+
+/// Waits until the shadow has hashed more than `hashed` compactions, and compacts again.
+async fn compact_after_hash(mixed: &Mixed, hashed: usize) {
+    retry("the shadow's hash", async || (mixed.logged(QUORATE, HASHED) > hashed).then_some(()).ok_or("none")).await;
+    compact_anew(mixed).await;
 }
 
 #[tokio::test]
