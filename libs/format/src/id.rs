@@ -3,6 +3,10 @@
 
 use sha1::{Digest, Sha1};
 
+/// The member ID of the `NOSPACE` alarm that a mixed cluster raises while no quorum has free disk space. It tells that
+/// alarm, which ends by itself, from one for the quota.
+pub const DISK_ALARM_MEMBER_ID: u64 = u64::MAX;
+
 /// Computes a member ID: SHA-1 over its sorted peer URLs and the cluster token.
 ///
 /// For a member added to a running cluster, the token is empty and the Unix time of the request is appended, so the

@@ -5,13 +5,12 @@
 use std::time::Duration;
 
 use quorate_consensus::Handle;
+use quorate_format::id::DISK_ALARM_MEMBER_ID as MEMBER_ID;
 use quorate_member::wakeups;
 use quorate_proto::served::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 use quorate_store::Store;
 use tokio::time::Instant;
 
-/// The alarm's member ID. It tells the alarm from one for the quota, which only an administrator may disarm.
-const MEMBER_ID: u64 = u64::MAX;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A follower may have outdated reports of the disks. It must disarm the alarm all the same, because etcd may lead.
 const FOLLOWER_DELAY: Duration = Duration::from_secs(2);
@@ -33,10 +32,7 @@ pub async fn maintain_disk_alarm(raft: Handle, store: Store) {
 }
 
 fn decide(is_needed: bool, alarms: &[pb::AlarmMember]) -> Option<AlarmAction> {
-    // etcd 3.5 stops enforcing `CORRUPT` when another alarm changes.
-    if alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt) {
-        None
-    } else if is_needed {
+    if is_needed {
         alarms.is_empty().then_some(AlarmAction::Activate)
     } else {
         alarms.iter().any(|alarm| alarm.member_id == MEMBER_ID).then_some(AlarmAction::Deactivate)
@@ -60,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_alarm_is_changed_and_none_beside_corrupt() {
+    fn alarm_is_raised_only_alone_and_no_other_is_disarmed() {
         let [own, quota, corrupt] = [(MEMBER_ID, AlarmType::Nospace), (1, AlarmType::Nospace), (1, AlarmType::Corrupt)]
             .map(|(member_id, alarm)| pb::AlarmMember { member_id, alarm: alarm.into() });
         for (alarms, if_needed, otherwise) in [
@@ -69,7 +65,7 @@ mod tests {
             (vec![quota], None, None),
             (vec![quota, own], None, Some(AlarmAction::Deactivate)),
             (vec![corrupt], None, None),
-            (vec![own, corrupt], None, None),
+            (vec![own, corrupt], None, Some(AlarmAction::Deactivate)),
         ] {
             assert_eq!((decide(true, &alarms), decide(false, &alarms)), (if_needed, otherwise), "{alarms:?}");
         }

@@ -104,8 +104,8 @@ impl Engine for MixedEngine {
     }
 
     fn needs_disk_alarm(&self) -> bool {
-        // An alarm turns off the permission checks of etcd 3.5.
-        let is_safe = self.state.borrow().etcd_version.minor > 5 || !self.store.auth().enabled();
+        // An alarm turns off the permission checks of etcd 3.5, even if authentication is enabled only later.
+        let is_safe = self.state.borrow().etcd_version.minor > 5;
         is_safe && self.has_etcd_peer()
     }
 
@@ -218,18 +218,20 @@ impl Engine for MixedEngine {
             )
         });
         let auth = self.store.auth();
-        let users = auth.users().filter(|user| name::is_escaped(user)).map(|user| {
-            let user = name::unescape(user);
+        let names = auth.users().map(|user| ("user", user)).chain(auth.roles().map(|role| ("role", role)));
+        let names = names.filter(|(_, escaped)| name::is_escaped(escaped)).map(|(kind, escaped)| {
+            let name = name::unescape(escaped);
             format!(
-                "user \"{}\" can't log in at Quorate members, because the name isn't UTF-8, so replace that user",
-                user.escape_ascii()
+                "Quorate and etcd 3.7 refuse requests with the {kind} name \"{}\", which isn't UTF-8, so replace that \
+                 {kind} with an etcdctl before 3.7, at an etcd member",
+                name.escape_ascii()
             )
         });
         let awaits_compactions =
             self.comparison.borrow().is_none() && self.has_etcd_peer() && compare::would_stall_etcd(&self.store);
         let others = [(summary.has_v2_keys, V2_KEYS), (awaits_compactions, compare::NEEDS_COMPACTIONS)];
         let others = others.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned());
-        mislisted.chain(users).chain(others).collect()
+        mislisted.chain(names).chain(others).collect()
     }
 
     async fn finalize_obstacles(&self, raft: &Handle) -> Result<Vec<String>, Error> {

@@ -14,33 +14,14 @@ pub fn request(request: &pb::InternalRaftRequest) -> Result<(), Status> {
         return Err(Status::invalid_argument("etcdserver: unknown alarm action or type"));
     }
     // etcd would look up the escaped name, and find nothing.
-    if let Some(escaped) = names(request).find(|one| name::is_escaped(one)) {
+    if let Some(escaped) = name::find_escaped(request) {
         return Err(Status::failed_precondition(format!(
-            "etcdserver: the name \"{}\" isn't UTF-8, so send this request to an etcd member, or finalize the takeover",
+            "etcdserver: the name \"{}\" isn't UTF-8, so send its original bytes to an etcd member, or \
+             finalize the takeover first",
             name::unescape(escaped).escape_ascii()
         )));
     }
     request.txn.as_ref().map_or(Ok(()), |txn| check_kept_keys(txn, None).map(drop))
-}
-
-/// Returns the names of the caller, and of the users and roles that a request changes.
-fn names(request: &pb::InternalRaftRequest) -> impl Iterator<Item = &String> {
-    let names = [
-        request.header.as_ref().map(|header| &header.username),
-        request.authenticate.as_ref().map(|login| &login.name),
-        request.auth_user_add.as_ref().map(|add| &add.name),
-        request.auth_user_delete.as_ref().map(|delete| &delete.name),
-        request.auth_user_change_password.as_ref().map(|change| &change.name),
-        request.auth_user_grant_role.as_ref().map(|grant| &grant.user),
-        request.auth_user_grant_role.as_ref().map(|grant| &grant.role),
-        request.auth_user_revoke_role.as_ref().map(|revoke| &revoke.name),
-        request.auth_user_revoke_role.as_ref().map(|revoke| &revoke.role),
-        request.auth_role_add.as_ref().map(|add| &add.name),
-        request.auth_role_delete.as_ref().map(|delete| &delete.role),
-        request.auth_role_grant_permission.as_ref().map(|grant| &grant.name),
-        request.auth_role_revoke_permission.as_ref().map(|revoke| &revoke.role),
-    ];
-    names.into_iter().flatten()
 }
 
 /// Rejects a put that keeps the value or lease of a key after its deletion. Only deletes without an upper bound get

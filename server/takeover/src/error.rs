@@ -79,6 +79,15 @@ pub enum Error {
          list` shows the result"
     )]
     ChangeInProgress,
+    #[error(
+        "entry {0} has a name that isn't UTF-8, and isn't applied yet. Start Quorate on all members, and stop it \
+         again with SIGTERM"
+    )]
+    UnappliedName(u64),
+    #[error(
+        "etcd 3.7 can't start while a user has the role \"{0}\", which isn't UTF-8: delete the role, or use --to 3.6"
+    )]
+    RoleName(String),
     #[error("it isn't in a mixed cluster, so --to is required: 3.5, 3.6 or 3.7. Stop and convert all members")]
     NoTarget,
     #[error("its cluster runs etcd {0}: omit --to, or set it to that release")]

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_format::id::DISK_ALARM_MEMBER_ID;
 use quorate_proto::takeover;
 
 /// Result of probing all members.
@@ -117,7 +118,8 @@ impl Alarm {
             None if entry.contains("no space left on the disk") => Alarm::DiskFull,
             _ => return None,
         };
-        Some((value("memberID:")?.parse().ok()?, alarm))
+        // The members whose disks are full report that themselves.
+        Some((value("memberID:")?.parse().ok()?, alarm)).filter(|(id, _)| *id != DISK_ALARM_MEMBER_ID)
     }
 }
 
@@ -187,6 +189,7 @@ mod tests {
         );
         assert_eq!(Alarm::parse("alarm:CORRUPT memberID:7"), Some((7, Alarm::Corrupt)));
         assert_eq!(Alarm::parse("memberID:7 no space left on the disk"), Some((7, Alarm::DiskFull)));
+        assert_eq!(Alarm::parse("memberID:18446744073709551615 alarm:NOSPACE "), None);
         for other in ["etcdserver: no leader", "memberID:7 alarm:NONE ", "alarm:NOSPACE", "memberID:x alarm:NOSPACE"] {
             assert_eq!(Alarm::parse(other), None, "{other}");
         }

@@ -80,7 +80,7 @@ pub trait Engine: Any + Send + Sync {
 
     async fn forward_lease(&self, leader: u64, op: LeaseOp) -> Result<i64, tonic::Status>;
 
-    /// Flushes the store and purges all applied entries from the Raft log. Lagging followers then need a snapshot.
+    /// Flushes the store and purges the Raft log, to free all possible space. Lagging followers may then need a snapshot.
     async fn purge_applied_log(&self);
 
     fn takeover_status(&self, raft: &Handle) -> StatusResponse;

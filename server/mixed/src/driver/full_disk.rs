@@ -9,6 +9,7 @@ use prost::Message;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::apply::{Rules, grows_data};
 use quorate_takeover::etcd::lenient::decode_request;
+use quorate_takeover::etcd::v2_store;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
@@ -26,7 +27,10 @@ impl Driver {
 
     /// Returns what to append for a peer's proposal. Without an entry, its client waits for a timeout.
     pub(super) fn admit(&self, proposal: Entry) -> Option<Entry> {
-        if proposal.kind != EntryKind::Normal || !self.handle.refuses_growth() {
+        // A v2 request, such as a health check's read, would decode as a put.
+        let is_v3 =
+            || proposal.kind == EntryKind::Normal && matches!(v2_store::Request::from_entry(&proposal.data), Ok(None));
+        if !self.handle.refuses_growth() || !is_v3() {
             return Some(proposal);
         }
         match decode_request(&proposal.data) {

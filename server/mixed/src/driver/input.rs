@@ -33,7 +33,11 @@ impl Driver {
                 self.last_transfer = Some(Instant::now());
                 self.raft.transfer_leadership(target);
             }
-            Command::Purge => self.start_flushing(0),
+            Command::Purge => {
+                // Purging the active segment would free nothing, and a follower's snapshot may not fit on the disk.
+                let applied = self.raft.log().applied();
+                self.start_flushing(applied - self.storage.wal.purge_index(0, applied));
+            }
             Command::Finalize => self.propose_finalize(),
             Command::Stop => self.exit = Some(Exit::Stopped),
         }

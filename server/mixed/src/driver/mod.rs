@@ -81,7 +81,7 @@ pub enum Command {
         reply: Reply<Position>,
     },
     Transfer(u64),
-    /// Purges all applied entries.
+    /// Purges the applied entries that are in full segments.
     Purge,
     Finalize,
     Stop,

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 use quorate_proto::authpb::{User, UserAddOptions};
+use quorate_proto::served::etcdserverpb as pb;
 
 /// A noncharacter, which Unicode reserves for a program's internal use.
 const ESCAPE: char = '\u{fdd0}';
@@ -22,26 +23,30 @@ struct UserRow {
     options: Option<UserAddOptions>,
 }
 
+/// Different bytes yield different names. So a valid name is escaped too, if it looks like an escaped one.
 pub fn escape(name: &[u8]) -> String {
-    let mut escaped = String::with_capacity(name.len());
-    for chunk in name.utf8_chunks() {
-        escaped.push_str(chunk.valid());
-        escaped.extend(chunk.invalid().iter().map(|byte| format!("{ESCAPE}{byte:02x}")));
+    match str::from_utf8(name) {
+        Ok(valid) if !is_escaped(valid) => valid.to_owned(),
+        _ => {
+            let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{ESCAPE}{byte:02x}")).collect::<String>();
+            let escaped_escape = hex(ESCAPE.to_string().as_bytes());
+            let chunks = name.utf8_chunks();
+            chunks.flat_map(|chunk| [chunk.valid().replace(ESCAPE, &escaped_escape), hex(chunk.invalid())]).collect()
+        }
     }
-    escaped
 }
 
 /// Returns the bytes that [`escape`] turns into `name`.
 pub fn unescape(name: &str) -> Bytes {
-    invalid_bytes(name).unwrap_or_else(|| name.as_bytes().to_vec()).into()
+    original(name).unwrap_or_else(|| name.as_bytes().to_vec()).into()
 }
 
-/// Returns whether `name` stands for bytes that aren't UTF-8.
+/// Returns whether `name` stands for other bytes than its own.
 pub fn is_escaped(name: &str) -> bool {
-    invalid_bytes(name).is_some()
+    original(name).is_some()
 }
 
-fn invalid_bytes(name: &str) -> Option<Vec<u8>> {
+fn original(name: &str) -> Option<Vec<u8>> {
     let (valid, escaped) = name.split_once(ESCAPE)?;
     let mut bytes = valid.as_bytes().to_vec();
     for part in escaped.split(ESCAPE) {
@@ -49,7 +54,28 @@ fn invalid_bytes(name: &str) -> Option<Vec<u8>> {
         bytes.push(u8::from_str_radix(digits, 16).ok()?);
         bytes.extend(valid.as_bytes());
     }
+    // The recursion is shallow: `bytes` has at most a third as many escapes.
     (escape(&bytes) == name).then_some(bytes)
+}
+
+/// Returns an escaped name of a request's caller, or of a user or role that it changes.
+pub fn find_escaped(request: &pb::InternalRaftRequest) -> Option<&String> {
+    let names = [
+        request.header.as_ref().map(|header| &header.username),
+        request.authenticate.as_ref().map(|login| &login.name),
+        request.auth_user_add.as_ref().map(|add| &add.name),
+        request.auth_user_delete.as_ref().map(|delete| &delete.name),
+        request.auth_user_change_password.as_ref().map(|change| &change.name),
+        request.auth_user_grant_role.as_ref().map(|grant| &grant.user),
+        request.auth_user_grant_role.as_ref().map(|grant| &grant.role),
+        request.auth_user_revoke_role.as_ref().map(|revoke| &revoke.name),
+        request.auth_user_revoke_role.as_ref().map(|revoke| &revoke.role),
+        request.auth_role_add.as_ref().map(|add| &add.name),
+        request.auth_role_delete.as_ref().map(|delete| &delete.role),
+        request.auth_role_grant_permission.as_ref().map(|grant| &grant.name),
+        request.auth_role_revoke_permission.as_ref().map(|revoke| &revoke.role),
+    ];
+    names.into_iter().flatten().find(|name| is_escaped(name))
 }
 
 /// Decodes a user's row. Its roles are sorted by their escaped names, which binary searches rely on.
@@ -85,6 +111,18 @@ mod tests {
     }
 
     #[test]
+    fn name_that_looks_escaped_stays_distinct() {
+        let mut names = vec![escape(b"\xfc")];
+        for _ in 0..3 {
+            let last = names.last().unwrap();
+            let next = escape(last.as_bytes());
+            assert_eq!(unescape(&next), last.as_bytes());
+            assert!(!names.contains(&next));
+            names.push(next);
+        }
+    }
+
+    #[test]
     fn user_row_has_etcds_bytes_and_order() {
         let options = Some(UserAddOptions { no_password: true });
         let user = User { name: "a".into(), password: "b".into(), roles: vec!["c".into(), "d".into()], options };
@@ -97,9 +135,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_survive_escaping(name: Vec<u8>) {
-            prop_assert_eq!(is_escaped(&escape(&name)), str::from_utf8(&name).is_err());
-            prop_assert_eq!(unescape(&escape(&name)), name);
+        fn escaping_is_a_bijection(name in proptest::string::bytes_regex("(\u{fdd0}|fc|ef|b7|90|(?-u:.)){0,9}").unwrap()) {
+            prop_assert_eq!(unescape(&escape(&name)), &name[..]);
+            let text = String::from_utf8_lossy(&name);
+            prop_assert_eq!(escape(&unescape(&text)), text);
         }
     }
 }

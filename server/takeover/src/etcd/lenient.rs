@@ -2,7 +2,7 @@
 //!
 //! - Transactions may be nested beyond prost's recursion limit.
 //! - etcd 3.7 ignores a field with the wrong wire type, but copies it into the entry.
-//! - etcd 3.5 and 3.6 accept strings that aren't UTF-8.
+//! - etcd 3.5 and 3.6 accept strings that aren't UTF-8. They are escaped as the store's [`name`]s are.
 
 use bytes::Bytes;
 use prost::Message;
@@ -19,6 +19,8 @@ const TXN_SUCCESS: u64 = 2;
 const TXN_FAILURE: u64 = 3;
 /// Valid as a string, but not as a message.
 const ONLY_A_STRING: &[u8] = b"?";
+/// Neither a string nor a message.
+const ONLY_BYTES: &[u8] = b"\xff";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -29,7 +31,9 @@ pub enum Error {
 }
 
 pub fn decode_request(data: &Bytes) -> Result<pb::InternalRaftRequest, Error> {
-    if let Ok(request) = Message::decode(data.clone()) {
+    if let Ok(request) = Message::decode(data.clone())
+        && name::find_escaped(&request).is_none()
+    {
         return Ok(request);
     }
     let mut request = pb::InternalRaftRequest::default();
@@ -73,16 +77,17 @@ fn merge<M: Message + Default>(message: &mut M, data: &[u8]) -> Result<(), Error
     message.merge(&valid[..]).map_err(|error| Error::Malformed(error.to_string()))
 }
 
-/// Escapes a message's invalid strings, and drops its other invalid fields, at any depth. A field's type is found by
+/// Escapes a message's strings, and drops its invalid fields, at any depth. A field's type is found by
 /// trying contents.
 fn retain(data: &[u8], is_valid: &dyn Fn(&[u8]) -> bool) -> Result<Vec<u8>, Error> {
     let mut valid = Vec::new();
     for Field { tag, encoded, content } in fields(data)? {
         let accepts = |content: &[u8]| is_valid(&wrap(tag, content));
         match content {
-            _ if is_valid(encoded) => valid.extend(encoded),
+            Some(_) if accepts(ONLY_BYTES) => valid.extend(encoded),
             Some(text) if accepts(ONLY_A_STRING) => valid.extend(wrap(tag, name::escape(text).as_bytes())),
             Some(message) if accepts(&[]) => valid.extend(wrap(tag, &retain(message, &accepts)?)),
+            None if is_valid(encoded) => valid.extend(encoded),
             _ => {}
         }
     }

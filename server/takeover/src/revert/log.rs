@@ -9,6 +9,7 @@ use quorate_format::position::Position;
 use quorate_format::wal as format;
 use quorate_store::Writer;
 use quorate_store::apply::{self, Payload};
+use quorate_store::auth::name;
 use quorate_store::policy::EXEMPT_PREFIX;
 use quorate_wal::{Entry, EntryKind, Wal};
 
@@ -66,6 +67,11 @@ pub fn convert(
             return Err(Error::ChangeInProgress);
         }
         let payload = Payload::decode(data.clone()).map_err(Error::entry(index))?;
+        if let Payload::Request(request) | Payload::ExemptRequest(request) = &payload
+            && name::find_escaped(request).is_some()
+        {
+            return Err(Error::UnappliedName(index));
+        }
         let data = data.slice_ref(data.strip_prefix(EXEMPT_PREFIX).unwrap_or(&data));
         let is_dropped = !suits_etcd(&payload);
         let outcomes = trial.apply(vec![apply::Entry { position, payload }])?;

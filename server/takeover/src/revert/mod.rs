@@ -125,6 +125,7 @@ fn stage(
             log::apply(&wal, &mut writer, last.index)?;
         }
     }
+    target.check_users(&store)?;
     // Older etcd releases lose revisions if they start during a compaction.
     futures::executor::block_on(store.wait_compaction(store.compact_revision()))?;
     let (applied, cluster) = (store.applied(), cluster(&store, layout)?);

@@ -2,6 +2,7 @@
 
 use quorate_member::takeover::TakeoverState;
 use quorate_store::Store;
+use quorate_store::auth::name;
 
 use crate::Error;
 use crate::etcd::Release;
@@ -38,6 +39,18 @@ impl Target {
                 let release = requested.ok_or(Error::NoTarget)?;
                 Ok(Self { release, cluster_version: release, is_mixed: false })
             }
+        }
+    }
+
+    /// Fails if the release can't decode the store's users.
+    pub fn check_users(self, store: &Store) -> Result<(), Error> {
+        let auth = store.auth();
+        let mut granted = auth.users().filter_map(|user| auth.user(user)).flat_map(|user| &user.roles);
+        match granted.find(|role| str::from_utf8(&name::unescape(role)).is_err()) {
+            Some(role) if self.release >= Release::V3_7 => {
+                Err(Error::RoleName(name::unescape(role).escape_ascii().to_string()))
+            }
+            _ => Ok(()),
         }
     }
 }

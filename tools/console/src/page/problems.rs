@@ -1,6 +1,7 @@
 //! Diagnoses a cluster's problems and suggests fixes.
 
 use quorate_client::go::format_size;
+use quorate_format::id::DISK_ALARM_MEMBER_ID;
 use quorate_proto::etcdserverpb::AlarmType;
 
 use crate::link::Link;
@@ -148,6 +149,12 @@ fn unreachable_members(state: &ClusterState) -> Vec<Problem> {
 fn alarm_problem(state: &ClusterState, member: u64, kind: AlarmType) -> Problem {
     let name = state.name(member);
     match kind {
+        AlarmType::Nospace if member == DISK_ALARM_MEMBER_ID => {
+            let explanation =
+                "Free disk space on the members, or delete keys and compact. The alarm then ends by itself.";
+            Problem::new(true, "No quorum has free disk space: the cluster rejects writes", explanation)
+                .with_usage_link()
+        }
         AlarmType::Nospace => {
             let explanation = "Its database has reached the quota. Delete keys that aren't needed, compact the history, \
                                defragment the members, and then disarm the alarm. If the live data needs more space, \

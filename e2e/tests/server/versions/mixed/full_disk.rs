@@ -17,17 +17,13 @@ async fn start(release: &'static str, voters: usize, megabytes: u32, flags: &[&s
 }
 
 /// Starts etcd beside two Quorate members, and fills their disk while etcd leads.
-async fn start_full(release: &'static str, commands: &[&str]) -> (Mixed, Volume) {
-    let (mut mixed, volume) = start(release, 3, 1024, &[]).await;
+async fn start_full(release: &'static str, flags: &[&str]) -> (Mixed, Volume) {
+    let (mut mixed, volume) = start(release, 3, 1024, flags).await;
     mixed.switch(&[1, 2], Quorate).await;
     mixed.cluster.transfer_leadership(ETCD).await.unwrap();
-    for line in ["put old value"].iter().chain(commands) {
-        mixed.etcdctl(ETCD, line).await.success().unwrap();
-    }
+    mixed.client(ETCD).await.put("old", "", None).await.unwrap();
     volume.fill_except(100 << 20).unwrap();
-    // Unlike `Status`, the metric needs no login.
-    let leads = async |at| mixed.member(at).get("/metrics").await.unwrap().1.contains("\netcd_server_is_leader 1");
-    retry("a Quorate leader", async || (leads(1).await || leads(2).await).then_some(()).ok_or("none")).await;
+    retry("a Quorate leader", async || mixed.cluster.leader().await.ok().filter(|at| *at != ETCD).ok_or("etcd")).await;
     (mixed, volume)
 }
 
@@ -61,8 +57,8 @@ async fn etcd_refuses_puts(release: &'static str) {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn etcd_3_5_refuses_puts_while_no_quorum_has_space() {
-    etcd_refuses_puts("3.5").await;
+async fn etcd_3_6_refuses_puts_while_no_quorum_has_space() {
+    etcd_refuses_puts("3.6").await;
 }
 
 #[tokio::test]
@@ -73,16 +69,37 @@ async fn etcd_3_7_refuses_puts_while_no_quorum_has_space() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn etcd_3_5_keeps_checking_permissions_while_no_quorum_has_space() {
-    let users = ["user add root:secret", "user add ann:secret", "auth enable"];
-    let (mixed, volume) = start_full("3.5", &users).await;
-    // Until its timeout, there is time for an alarm.
-    let put = "--user=root:secret put new value";
-    mixed.etcdctl(ETCD, put).await.success().unwrap_err();
-    let error = mixed.etcdctl(ETCD, "--user=ann:secret del old").await.success().unwrap_err();
-    assert!(error.to_string().contains("permission denied"), "{error}");
+async fn etcd_3_5_gets_no_alarm_and_stays_healthy_while_no_quorum_has_space() {
+    let (mixed, volume) = start_full("3.5", &["--enable-v2"]).await;
+    let mut client = mixed.client(ETCD).await;
+    // Until this times out, there is time for an alarm.
+    client.put("new", "", None).await.unwrap_err();
+    assert_eq!(mixed.etcdctl(ETCD, "alarm list").await.success().unwrap(), "");
+    // With the v2 API, this is a request in the Raft log.
+    assert_eq!(mixed.member(ETCD).get("/health").await.unwrap().0, 200);
+    assert_eq!(client.delete("old", None).await.unwrap().deleted(), 1);
+    assert_eq!(client.get("new", None).await.unwrap().count(), 0);
     volume.free().unwrap();
-    retry("a put", async || mixed.etcdctl(ETCD, put).await.success()).await;
+    retry("a put", async || client.put("new", "", None).await).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn etcd_catches_up_without_snapshot_after_disks_have_filled() {
+    let (mut mixed, volume) = start("3.7", 3, 1024, &[]).await;
+    mixed.switch(&[1, 2], Quorate).await;
+    mixed.terminate(ETCD).await;
+    retry("a put", async || mixed.client(1).await.put("missed", "", None).await).await;
+    volume.fill_except(100 << 20).unwrap();
+    // The members purge their logs before this.
+    let mut client = mixed.client(1).await;
+    let revision = client.get("missed", None).await.unwrap().header().unwrap().revision();
+    client.compact(revision, None).await.unwrap();
+    let reclaimed = || [1, 2].map(|at| mixed.logged(at, "reclaimed disk space"));
+    retry("the reclaimed space", async || (!reclaimed().contains(&0)).then_some(()).ok_or(reclaimed())).await;
+    mixed.cluster.launch(ETCD).unwrap();
+    retry("the missed key", async || mixed.etcdctl(ETCD, "get missed").await.success()).await;
+    assert_eq!(mixed.logged(ETCD, "applied snapshot"), 0);
 }
 
 #[tokio::test]

@@ -183,7 +183,7 @@ impl Mixed {
     fn corrupt(&self, at: usize, pattern: &[u8], offset: usize) {
         let path = self.member(at).data_dir().join("member/snap/db");
         let mut database = fs::read(&path).unwrap();
-        while let Some(start) = database.windows(pattern.len()).position(|bytes| bytes == pattern) {
+        for start in Vec::from_iter(memchr::memmem::find_iter(&database, pattern)) {
             database[start + offset] += 1;
         }
         fs::write(&path, database).unwrap();

@@ -2,6 +2,7 @@
 
 use prost::bytes::Bytes;
 use quorate_e2e::binaries::Flavour::{Quorate, Upstream};
+use quorate_e2e::client::ctl::Ctl;
 use quorate_proto::etcdserverpb as pb;
 use tonic::Code;
 use tonic::client::Grpc;
@@ -15,6 +16,7 @@ const ETCD: usize = 0;
 /// In Latin-1.
 const USER: &[u8] = b"m\xfcller";
 const ROLE: &[u8] = b"gr\xfcn";
+const NOT_FOUND: &str = "etcdserver: user name not found";
 
 /// Has the encoding of the requests that consist of one or two strings.
 #[derive(prost::Message)]
@@ -41,6 +43,12 @@ async fn assert_same_rows(mixed: &Mixed) {
         })
         .await;
     }
+}
+
+async fn assert_revert_is_refused(mixed: &Mixed, release: &str, reason: &str) {
+    let data_dir = format!("--data-dir={}", mixed.member(2).data_dir().display());
+    let output = Ctl::etcdutl(Quorate).unwrap().run(&["takeover", "revert", &data_dir, "--to", release]).await.unwrap();
+    assert!(output.code != 0 && output.stderr.contains(reason), "{output:?}");
 }
 
 #[tokio::test]
@@ -72,8 +80,15 @@ async fn names_that_are_not_utf8_have_the_same_effect_as_in_etcd() {
         let delete = pb::AuthUserDeleteRequest { name };
         assert_eq!(rpc!(root, Auth.user_delete, delete.clone()).unwrap_err().code(), Code::FailedPrecondition);
         assert_eq!(rpc!(user.at(&mixed, 1), Kv.put, put).unwrap_err().code(), Code::FailedPrecondition);
+        // To etcd, the escaped name is another one.
+        assert_eq!(rpc!(root.at(&mixed, ETCD), Auth.user_delete, delete.clone()).unwrap_err().message(), NOT_FOUND);
+        let add = pb::AuthRoleAddRequest { name: delete.name.clone() };
+        rpc!(root.at(&mixed, ETCD), Auth.role_add, add).unwrap();
         let status = mixed.etcdctl(1, "--user=root:secret takeover status").await.success().unwrap();
-        assert!(status.contains(r#"user "m\xfcller" can't log in"#), "{status}");
+        assert!(
+            [r#"user name "m\xfcller""#, r#"role name "gr\xfcn""#].iter().all(|name| status.contains(name)),
+            "{status}"
+        );
         assert_same_rows(&mixed).await;
 
         mixed.terminate(1).await;
@@ -83,6 +98,9 @@ async fn names_that_are_not_utf8_have_the_same_effect_as_in_etcd() {
         mixed.switch(&[0, 1], Quorate).await;
         retry("the finalization", async || mixed.etcdctl(1, "--user=root:secret takeover finalize").await.success())
             .await;
+        mixed.terminate(2).await;
+        assert_revert_is_refused(&mixed, "3.7", r#"a user has the role "gr\xfcn""#).await;
+        mixed.launch(&[2]).await;
         rpc!(Client::new(&mixed, 1).logged_in("root").await, Auth.user_delete, delete).unwrap();
     }
 }
