@@ -109,6 +109,24 @@ async fn leader_of_mixed_cluster_with_stalled_wal_keeps_its_term_if_others_have_
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools, time"]
+async fn leader_of_mixed_cluster_stops_appending_while_it_cannot_commit() {
+    let mut cluster = deploy("unfinalized").await;
+    let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    cluster.kill(1).await.unwrap();
+    let frozen = cluster.members[2].data_volume.freeze().unwrap();
+    // The second put is appended at the latest just after the first has timed out.
+    for key in ["first", "second", "third"] {
+        leader.put(key, "", None).await.unwrap_err();
+    }
+    drop(frozen);
+    cluster.wait_until_healthy(2).await.unwrap();
+    leader.put("fourth", "", None).await.unwrap();
+    assert_eq!(leader.get("first", None).await.unwrap().count(), 1);
+    assert_eq!(leader.get("third", None).await.unwrap().count(), 0);
+}
+
+#[tokio::test]
 #[ignore = "needs root, tools"]
 async fn leader_with_hung_wal_transfers_leadership_on_request() {
     assert_served("hung-leader-disk transfer-leadership").await;

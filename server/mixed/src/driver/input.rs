@@ -18,7 +18,7 @@ impl Driver {
         match command {
             Command::Propose(proposal, reply) => {
                 let is_allowed = proposal.in_term.is_none_or(|required| is_leader && term == required);
-                match is_allowed && self.raft.propose(proposal.kind, proposal.data.clone()) {
+                match is_allowed && self.propose(proposal.kind, proposal.data.clone()) {
                     true => self.requests.add_proposal(proposal.id, term, reply),
                     false => Command::Propose(proposal, reply).decline(),
                 }
@@ -75,6 +75,7 @@ impl Driver {
         self.exchange_disk_states();
         self.lead_if_disks_are_full();
         self.handle_stalls();
+        self.tick_backlog();
         let (options, log) = (self.startup.options(), self.raft.log());
         self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
         self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
@@ -112,7 +113,7 @@ impl Driver {
         if entry.kind == EntryKind::ConfChangeV2 {
             self.propose_finalize();
         } else if let Some(entry) = self.admit(entry)
-            && !self.raft.propose(entry.kind, entry.data.clone())
+            && !self.propose(entry.kind, entry.data.clone())
             && self.deferred.len() < QUEUE_CAPACITY
         {
             self.deferred.push_back((Instant::now(), entry));
@@ -124,6 +125,8 @@ impl Driver {
         if self.raft.log().pending_change().is_some() {
             self.deferred.retain(|(_, entry)| entry.kind == EntryKind::Normal);
         }
-        self.deferred.retain(|(_, entry)| !self.raft.propose(entry.kind, entry.data.clone()));
+        let mut deferred = std::mem::take(&mut self.deferred);
+        deferred.retain(|(_, entry)| !self.propose(entry.kind, entry.data.clone()));
+        self.deferred = deferred;
     }
 }

@@ -1,6 +1,7 @@
 //! The task that owns [`Raft`]. It passes messages, commands and ticks in ([`input`]), and performs the resulting I/O
 //! ([`output`]). Applying, fsyncing and flushing run concurrently, so that they delay no heartbeat.
 
+mod backlog;
 mod finalize;
 mod full_disk;
 mod heartbeats;
@@ -18,6 +19,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backlog::Backlog;
 use bytes::Bytes;
 use heartbeats::Heartbeats;
 use quorate_consensus::{self as consensus, Handle, Startup, Status, Timing};
@@ -118,6 +120,7 @@ struct Driver {
     after_sync: SyncQueue,
     /// Peers' proposals that Raft doesn't accept yet, as during a leadership transfer, with their arrival times.
     deferred: VecDeque<(Instant, Entry)>,
+    backlog: Backlog,
     /// At most one batch.
     applying: JoinSet<Result<Outcomes, Error>>,
     /// How long this leader has waited for that batch.
@@ -220,6 +223,7 @@ fn spawn(
         requests: Requests::default(),
         after_sync: SyncQueue::default(),
         deferred: VecDeque::new(),
+        backlog: Backlog::default(),
         applying: JoinSet::new(),
         stalled_for: Duration::ZERO,
         stall_doublings: 0,

@@ -203,7 +203,10 @@ mod tests {
     use quorate_format::wal::Record;
     use quorate_member::marker;
     use quorate_member::takeover::TakeoverState;
-    use quorate_proto::served::etcdserverpb::{AlarmRequest, InternalRaftRequest, LeaseGrantRequest};
+    use quorate_proto::served::etcdserverpb::{
+        AlarmRequest, AuthRoleAddRequest, InternalRaftRequest, LeaseGrantRequest,
+    };
+    use quorate_store::auth::name;
 
     use super::*;
     use crate::testing::{Fixture, IDENTITY, MIXED, add_learner, power, put, request, state};
@@ -322,6 +325,16 @@ mod tests {
         assert!(matches!(revert_to_3_5(&fixture), Err(Error::ChangeInProgress)));
         assert!(!fixture.layout.staged_segment().exists());
         assert_eq!(fixture.quorate_log().1.len(), 1);
+    }
+
+    #[test]
+    fn revert_refuses_unapplied_entry_with_escaped_name() {
+        let auth_role_add = Some(AuthRoleAddRequest { name: name::escape(b"\xff") });
+        let add = request(2, 3, &InternalRaftRequest { auth_role_add, ..Default::default() });
+        let fixture = imported(&[add_learner(2, 2, 9)]);
+        let membership = fixture.quorate_log().1.remove(0);
+        fixture.write_wal(&[membership, add, state(2, 1, 2)]);
+        assert!(matches!(revert_to_3_5(&fixture), Err(Error::UnappliedName(3))));
     }
 
     #[test]

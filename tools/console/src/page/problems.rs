@@ -326,6 +326,14 @@ mod tests {
     }
 
     #[test]
+    fn alarm_for_full_disks_is_not_blamed_on_the_quota() {
+        let errors = vec![format!("memberID:{DISK_ALARM_MEMBER_ID} alarm:NOSPACE")];
+        let members = vec![member(1, StatusResponse { errors, ..Default::default() })];
+        let expected = ["No quorum has free disk space: the cluster rejects writes"];
+        assert_eq!(titles(&ClusterState { members, ..ClusterState::default() }), expected);
+    }
+
+    #[test]
     fn unreachable_endpoints_differ_from_unreachable_cluster() {
         let error = Some(ProbeError::Unreachable("refused".to_owned()));
         let members = vec![member(1, StatusResponse::default())];
