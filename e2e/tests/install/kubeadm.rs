@@ -23,16 +23,29 @@ mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/
 while grep -qsx etcd /proc/[0-9]*/comm; do sleep 0.2; done
 ";
 
+/// Shell script that sets the image `$1`, and makes the kubelet start the member.
+const START_MEMBER: &str = r#"
+sed -i "s|image: .*|image: $1|" /etc/kubernetes/etcd.yaml
+mv /etc/kubernetes/etcd.yaml /etc/kubernetes/manifests/
+"#;
+
+const ETCDCTL_FLAGS: [&str; 4] = [
+    "--endpoints=https://127.0.0.1:2379",
+    "--cacert=/etc/kubernetes/pki/etcd/ca.crt",
+    "--cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt",
+    "--key=/etc/kubernetes/pki/etcd/healthcheck-client.key",
+];
+
 #[tokio::test]
 async fn control_plane_keeps_objects_from_etcd_to_quorate_and_back() {
-    let cluster = KubeadmCluster::init(Image::Released).await.unwrap();
-    let host = cluster.host();
+    let cluster = KubeadmCluster::init(1, Image::Released).await.unwrap();
+    let host = cluster.host(1);
     let mut objects = Vec::new();
-    verify(&cluster, EtcdImage::UPSTREAM, &mut objects).await;
+    verify(&cluster, 1, EtcdImage::UPSTREAM, &mut objects).await;
 
     select(host, QUORATE).await;
     host.kubeadm(&UPGRADE).await.unwrap();
-    verify(&cluster, QUORATE, &mut objects).await;
+    verify(&cluster, 1, QUORATE, &mut objects).await;
 
     // kubeadm checks Quorate's health and copies its data directory, but never installs a lower tag.
     select(host, EtcdImage::UPSTREAM).await;
@@ -43,7 +56,54 @@ async fn control_plane_keeps_objects_from_etcd_to_quorate_and_back() {
     let revert = ["takeover", "revert", "--data-dir", "/var/lib/etcd", "--to", "3.6"];
     host.run(Flavour::Quorate.etcdutl().unwrap(), &revert).await.unwrap();
     host.kubeadm(&["init", "phase", "etcd", "local", "--config", CONFIG]).await.unwrap();
-    verify(&cluster, EtcdImage::UPSTREAM, &mut objects).await;
+    verify(&cluster, 1, EtcdImage::UPSTREAM, &mut objects).await;
+}
+
+#[tokio::test]
+async fn three_nodes_serve_while_their_members_are_swapped_reverted_and_replaced() {
+    let cluster = KubeadmCluster::init(3, Image::Released).await.unwrap();
+    let mut objects = Vec::new();
+    for node in 1..=3 {
+        verify(&cluster, node, EtcdImage::UPSTREAM, &mut objects).await;
+    }
+
+    select(cluster.host(1), QUORATE).await;
+    for (node, image) in [(1, QUORATE), (2, QUORATE), (2, EtcdImage::UPSTREAM), (2, QUORATE)] {
+        swap(&cluster, node, image, &mut objects).await;
+    }
+    // kubeadm's own membership changes, as when a node is replaced. The new member gets the uploaded image.
+    let last = cluster.host(3);
+    last.kubeadm(&["reset", "phase", "remove-etcd-member"]).await.unwrap();
+    last.run("sh", &["-ec", STOP_MEMBER]).await.unwrap();
+    last.join_member().await.unwrap();
+    verify(&cluster, 3, QUORATE, &mut objects).await;
+
+    etcdctl(last, &["takeover", "finalize"]).await.unwrap();
+    for node in 1..=3 {
+        verify(&cluster, node, QUORATE, &mut objects).await;
+    }
+    swap(&cluster, 1, QUORATE, &mut objects).await;
+}
+
+/// Restarts a node's member with `image`. The other API servers must serve meanwhile.
+async fn swap(cluster: &KubeadmCluster, node: usize, image: EtcdImage, objects: &mut Vec<Value>) {
+    let host = cluster.host(node);
+    host.run("sh", &["-ec", STOP_MEMBER]).await.unwrap();
+    for other in (1..=3).filter(|other| *other != node) {
+        objects.push(create(cluster.api(other), objects.len()).await);
+    }
+    if image == EtcdImage::UPSTREAM {
+        let revert = ["takeover", "revert", "--data-dir", "/var/lib/etcd"];
+        host.run(Flavour::Quorate.etcdutl().unwrap(), &revert).await.unwrap();
+    }
+    host.run("sh", &["-ec", START_MEMBER, "sh", &image.name()]).await.unwrap();
+    let health = async || Ok(Check::from_result(etcdctl(host, &["endpoint", "health", "--cluster"]).await));
+    wait::slowly_until("healthy members", READY_TIMEOUT, health).await.unwrap();
+    verify(cluster, node, image, objects).await;
+}
+
+async fn etcdctl(host: &Host, command: &[&str]) -> Result<String, quorate_e2e::Error> {
+    host.run(Flavour::Quorate.etcdctl()?, &[&ETCDCTL_FLAGS, command].concat()).await
 }
 
 /// Sets the image in kubeadm's configuration file, and in the cluster's copy of it.
@@ -52,11 +112,12 @@ async fn select(host: &Host, image: EtcdImage) {
     host.kubeadm(&["init", "phase", "upload-config", "kubeadm", "--config", CONFIG]).await.unwrap();
 }
 
-/// Waits until the member runs `image`, checks that `objects` are unchanged, and adds a new one.
-async fn verify(cluster: &KubeadmCluster, image: EtcdImage, objects: &mut Vec<Value>) {
-    let (api, image) = (cluster.api(), image.name());
+/// Waits until a node's member runs `image`, checks that `objects` are unchanged there, and adds a new one.
+async fn verify(cluster: &KubeadmCluster, node: usize, image: EtcdImage, objects: &mut Vec<Value>) {
+    let (api, image) = (cluster.api(node), image.name());
+    let pod = format!("/api/v1/namespaces/kube-system/pods/etcd-node-{node}");
     let is_ready = |pod: &Value| pod["spec"]["containers"][0]["image"] == image && is_true(pod, "Ready");
-    api.until(&image, READY_TIMEOUT, "/api/v1/namespaces/kube-system/pods/etcd-node-1", is_ready).await.unwrap();
+    api.until(&image, READY_TIMEOUT, &pod, is_ready).await.unwrap();
 
     // Objects include their resource version, which is the key's revision.
     for (index, object) in objects.iter().enumerate() {
