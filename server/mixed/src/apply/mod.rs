@@ -397,6 +397,6 @@ mod tests {
             assert_eq!(fixture.0.store.auth().users().count(), users);
         }
         assert!(matches!(fixture.request(unknown), Err(Unsupported::UnknownRequest)));
-        assert!(matches!(fixture.request(vec![0x22, 9]), Err(Unsupported::Request(lenient::Error::Malformed(_)))));
+        assert!(matches!(fixture.request(vec![0x22, 9]), Err(Unsupported::Malformed(_))));
     }
 }
