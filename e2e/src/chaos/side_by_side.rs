@@ -63,9 +63,11 @@ impl SideBySide {
         })
     }
 
+    /// Keeps the logs of earlier runs, because a race may show only once.
     fn save(&self, trial: &Trial, reports: &[Report; 2]) -> std::io::Result<()> {
+        let earlier_runs = fs::read_dir(self.logs(trial)).map_or(0, Iterator::count);
         for (side, report) in ["etcd", "quorate"].iter().zip(reports) {
-            let directory = self.logs(trial).join(side);
+            let directory = self.logs(trial).join(format!("run-{}", earlier_runs + 1)).join(side);
             fs::create_dir_all(&directory)?;
             fs::write(directory.join("report.txt"), report.to_string())?;
             report.logs.iter().try_for_each(|(name, log)| fs::write(directory.join(name), log))?;

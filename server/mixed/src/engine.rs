@@ -10,7 +10,7 @@ use quorate_consensus::{
 use quorate_format::position::Position;
 use quorate_member::takeover::TakeoverState;
 use quorate_proto::served::etcdserverpb::InternalRaftRequest;
-use quorate_proto::takeover::{self, Comparison, Server, Stage, StatusResponse};
+use quorate_proto::takeover::{self, Server, Stage, StatusResponse};
 use quorate_store::Store;
 use quorate_store::apply::{Response, Rules};
 use quorate_store::auth::name;
@@ -32,7 +32,7 @@ pub struct MixedEngine {
     /// Closes when the driver has ended.
     pub report: watch::Receiver<Report>,
     pub state: watch::Receiver<TakeoverState>,
-    pub comparison: watch::Receiver<Option<Comparison>>,
+    pub comparison: watch::Receiver<compare::Progress>,
     pub summary: watch::Receiver<Summary>,
     pub digests: Digests,
     pub transport: Transport,
@@ -201,13 +201,8 @@ impl Engine for MixedEngine {
             takeover::Member { id, name: name.unwrap_or_default(), is_learner, server: server.into(), version }
         };
         let members: Vec<_> = raft.status().members.into_iter().map(describe).collect();
-        StatusResponse {
-            member_id,
-            stage: stage(&members).into(),
-            etcd_version,
-            members,
-            comparison: *self.comparison.borrow(),
-        }
+        let comparison = self.comparison.borrow().comparison(&members);
+        StatusResponse { member_id, stage: stage(&members).into(), etcd_version, members, comparison }
     }
 
     fn takeover_warnings(&self) -> Vec<String> {
@@ -227,8 +222,7 @@ impl Engine for MixedEngine {
                 name.escape_ascii()
             )
         });
-        let awaits_compactions =
-            self.comparison.borrow().is_none() && self.has_etcd_peer() && compare::would_stall_etcd(&self.store);
+        let awaits_compactions = self.has_etcd_peer() && self.comparison.borrow().awaits_compactions(&self.store);
         let others = [(summary.has_v2_keys, V2_KEYS), (awaits_compactions, compare::NEEDS_COMPACTIONS)];
         let others = others.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned());
         mislisted.chain(names).chain(others).collect()

@@ -110,20 +110,28 @@ async fn leader_of_mixed_cluster_with_stalled_wal_keeps_its_term_if_others_have_
 
 #[tokio::test]
 #[ignore = "needs root, tools, time"]
-async fn leader_of_mixed_cluster_stops_appending_while_it_cannot_commit() {
+async fn leader_of_mixed_cluster_appends_only_small_writes_while_it_cannot_commit() {
     let mut cluster = deploy("unfinalized").await;
     let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
     cluster.kill(1).await.unwrap();
     let frozen = cluster.members[2].data_volume.freeze().unwrap();
-    // The second put is appended at the latest just after the first has timed out.
-    for key in ["first", "second", "third"] {
-        leader.put(key, "", None).await.unwrap_err();
-    }
+    let timeout = etcd_client::ConnectOptions::new().with_timeout(Duration::from_secs(3));
+    let mut impatient = etcd_client::Client::connect([cluster.client_url(0)], Some(timeout)).await.unwrap();
+    let puts = [("first", 1 << 20, true), ("large", 1 << 20, false), ("small", 100, true)];
+    let mut follower = etcd_client::Client::connect([cluster.client_url(2)], None).await.unwrap();
+    let mut put = async |(key, bytes, _)| impatient.put(key, vec![0; bytes], None).await.unwrap_err();
+    put(puts[0]).await;
+    put(puts[1]).await;
+    // This client is still waiting when the leader can commit again.
+    let forwarded = tokio::spawn(async move { follower.put("forwarded", vec![0; 1 << 20], None).await });
+    put(puts[2]).await;
     drop(frozen);
+    forwarded.await.unwrap().unwrap();
     cluster.wait_until_healthy(2).await.unwrap();
-    leader.put("fourth", "", None).await.unwrap();
-    assert_eq!(leader.get("first", None).await.unwrap().count(), 1);
-    assert_eq!(leader.get("third", None).await.unwrap().count(), 0);
+    leader.put("last", "", None).await.unwrap();
+    for (key, _, is_appended) in puts {
+        assert_eq!(leader.get(key, None).await.unwrap().count(), i64::from(is_appended), "{key}");
+    }
 }
 
 #[tokio::test]

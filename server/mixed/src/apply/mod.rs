@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use quorate_consensus::{self as consensus, ChangeRefusal};
 use quorate_member::takeover::EtcdVersion;
 use quorate_store::apply::{Entry, Payload, Response, Rules};
-use quorate_store::{self as store, PreparedSnapshot, Store, Writer};
+use quorate_store::{self as store, PreparedSnapshot, RequestError, Store, Writer};
 use quorate_takeover::MixedState;
 use quorate_takeover::etcd::lenient;
 use quorate_wal::{self as wal, EntryKind};
@@ -81,12 +81,14 @@ enum Effect {
     ApplyWithState(Payload),
 }
 
-/// What other tasks need to know of the [`MixedState`].
+/// What other tasks need to know of the [`MixedState`] and the applied entries.
 #[derive(Default)]
 pub struct Summary {
     pub has_v2_keys: bool,
     pub next_v2_expiration: Option<Timestamp>,
     pub mislisted: BTreeSet<u64>,
+    /// The last compaction that failed because this member lacked its revision, or 0.
+    pub future_compaction: i64,
 }
 
 pub struct Applier {
@@ -164,15 +166,20 @@ impl Applier {
     fn publish_summary(&self) {
         let MixedState { v2, mislisted, .. } = &self.state;
         let has_v2_keys = v2.keys().next().is_some();
-        let summary = Summary { has_v2_keys, next_v2_expiration: v2.next_expiration(), mislisted: mislisted.clone() };
+        let (next_v2_expiration, future_compaction) = (v2.next_expiration(), self.summary.borrow().future_compaction);
+        let summary = Summary { has_v2_keys, next_v2_expiration, mislisted: mislisted.clone(), future_compaction };
         if !self.summary.send_replace(summary).has_v2_keys && has_v2_keys {
             tracing::warn!("{V2_KEYS}");
         }
     }
 
     fn write(&mut self, batch: &mut Batch, results: &mut Vec<Applied>) -> Result<(), Error> {
-        let (requests, entries): (Vec<_>, _) = batch.drain(..).unzip();
-        for ((id, refusal), outcome) in requests.into_iter().zip(self.writer.apply(entries)?) {
+        let with_compaction = |(request, entry)| ((request, compaction(&entry)), entry);
+        let (requests, entries): (Vec<_>, _) = batch.drain(..).map(with_compaction).unzip();
+        for (((id, refusal), compaction), outcome) in requests.into_iter().zip(self.writer.apply(entries)?) {
+            if let (Some(revision), Err(RequestError::FutureRevision)) = (compaction, &outcome) {
+                self.summary.send_modify(|summary| summary.future_compaction = revision);
+            }
             results.push((id, refusal.map_or(outcome.map_err(Into::into), |refusal| Err(refusal.into()))));
         }
         Ok(())
@@ -190,6 +197,12 @@ impl Applier {
         self.writer.set_rules(Rules::Native);
         self.writer
     }
+}
+
+/// Returns the revision at which an entry compacts.
+fn compaction(entry: &Entry) -> Option<i64> {
+    let Payload::Request(request) = &entry.payload else { return None };
+    request.compaction.as_ref().map(|compaction| compaction.revision)
 }
 
 /// Decoded entries, each with its ID and the reason why it is skipped, if it is.

@@ -13,8 +13,8 @@ mod peer;
 
 use std::time::Duration;
 
-use compaction::CompactionHash;
-pub use compaction::{NEEDS_COMPACTIONS, would_stall_etcd};
+pub use compaction::NEEDS_COMPACTIONS;
+use compaction::{Compactions, would_stall_etcd};
 pub use digest::{Digest, Digests, is_marker};
 pub use finalize::obstacles;
 use peer::{Error, Peer, Verdict};
@@ -25,6 +25,8 @@ use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::dial::Dialer;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+
+use crate::apply::Summary;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(3600);
@@ -38,49 +40,91 @@ const MIN_BYTES_PER_MS: u64 = 10_000;
 /// How often an unchanged outcome is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Publishes each result to `result`. Runs until the future is dropped.
-pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender<Option<Comparison>>) {
-    let (mut pause, mut previous, mut compaction) = (MIN_INTERVAL / 2, 0, CompactionHash::default());
+/// The latest result, and when one last came from a member that runs etcd.
+#[derive(Clone, Copy, Default)]
+pub struct Progress {
+    comparison: Option<Comparison>,
+    etcd_compared_at: Option<Instant>,
+}
+
+impl Progress {
+    /// A difference ends with the removal of the member that differs.
+    pub fn comparison(&self, members: &[Member]) -> Option<Comparison> {
+        let is_member = |id| members.iter().any(|member| member.id == id);
+        self.comparison.filter(|known| known.differing_revision == 0 || is_member(known.differing_member_id))
+    }
+
+    pub fn awaits_compactions(&self, store: &Store) -> bool {
+        would_stall_etcd(store) && self.etcd_compared_at.is_none_or(|at| at.elapsed() > MAX_INTERVAL)
+    }
+}
+
+/// A finished round, and the pause that follows it.
+struct Round {
+    peer: u64,
+    server: Server,
+    compact_revision: i64,
+    pause_ends: Instant,
+}
+
+impl Round {
+    /// The pause spares the peer. It must not prolong an outdated result.
+    fn delays(&self, next: &Member, has_difference: bool, compact_revision: i64) -> bool {
+        let may_be_repaired = has_difference && compact_revision != self.compact_revision;
+        let is_etcd_back = next.server() == Server::Etcd && self.server != Server::Etcd;
+        Instant::now() < self.pause_ends && !may_be_repaired && !is_etcd_back
+    }
+}
+
+/// Publishes each result to `progress`. Runs until the future is dropped.
+pub async fn run(
+    raft: Handle,
+    store: Store,
+    dial: Dialer,
+    summary: watch::Receiver<Summary>,
+    progress: watch::Sender<Progress>,
+) {
+    let (mut last, mut compactions) = (None::<Round>, Compactions::new(summary));
     let [results, skips, failures] = [LOG_INTERVAL; 3].map(Throttle::new);
     loop {
-        sleep(std::mem::replace(&mut pause, MIN_INTERVAL)).await;
+        sleep(if last.is_some() { MIN_INTERVAL } else { MIN_INTERVAL / 2 }).await;
         let status = raft.engine().takeover_status(&raft);
-        // A difference ends with the removal of the member that differs.
-        result.send_modify(|known| *known = known.filter(|known| !concerns_removed_member(known, &status)));
-        let known = result.borrow().unwrap_or_default();
-        let id = choose_peer(&status, raft.leader(), known.differing_member_id, previous);
-        let Some(member) = raft.status().members.into_iter().find(|member| Some(member.id) == id) else { continue };
+        let (known, compact_revision) = (status.comparison.unwrap_or_default(), store.compact_revision());
+        let previous = last.as_ref().map_or(0, |last| last.peer);
+        let members = choose_peers(&status, raft.leader(), known.differing_member_id, previous);
+        let peers = Vec::from_iter(members.iter().filter_map(|member| Peer::new(&raft, &store, &dial, member)));
+        let (Some(member), Some(first)) = (members.first(), peers.first()) else { continue };
+        let is_paused = |last: &Round| last.delays(member, known.differing_revision != 0, compact_revision);
         // A member that is still catching up would request a hash in vain.
-        if raft.read_barrier().await.is_err() {
+        if last.as_ref().is_some_and(is_paused) || raft.read_barrier().await.is_err() {
             continue;
         }
-        previous = member.id;
-        let max_cost = max_hash_time(&store);
-        let peer = Peer { raft: &raft, store: &store, dial: &dial, member, timeout: raft.request_timeout() + max_cost };
 
-        let started = Instant::now();
-        let runs_etcd = status.members.iter().any(|one| one.id == previous && one.server() == Server::Etcd);
-        let (outcome, factor) = if runs_etcd && would_stall_etcd(&store) {
-            (peer.compare_compaction(&mut compaction).await.transpose(), COMPACTION_FACTOR)
+        let (started, server) = (Instant::now(), member.server());
+        let (outcome, factor) = if server == Server::Etcd && would_stall_etcd(&store) {
+            (compactions.compare(&store, &peers).await, COMPACTION_FACTOR)
         } else {
-            (Some(peer.compare(None).await), ROUND_FACTOR)
+            compactions.forget_hash();
+            (Some((first, first.compare(None).await)), ROUND_FACTOR)
         };
-        let cost = started.elapsed().min(max_cost);
-        pause = (cost * factor).clamp(MIN_INTERVAL, MAX_INTERVAL);
-        let Some(outcome) = outcome else { continue };
+        let cost = started.elapsed().min(max_hash_time(&store));
+        let pause_ends = Instant::now() + (cost * factor).min(MAX_INTERVAL);
+        last = Some(Round { peer: member.id, server, compact_revision, pause_ends });
+        let Some((peer, outcome)) = outcome else { continue };
         let comparison = match outcome {
             Ok((revision, Verdict::Equal)) if revision < known.differing_revision => continue,
             Ok((revision, Verdict::Equal)) => Comparison { agreed_revision: revision, ..Default::default() },
             Ok((revision, Verdict::Different)) => {
                 let new =
-                    Comparison { agreed_revision: 0, differing_revision: revision, differing_member_id: previous };
+                    Comparison { agreed_revision: 0, differing_revision: revision, differing_member_id: peer.id() };
                 let difference = if (1..=revision).contains(&known.differing_revision) { known } else { new };
-                let peer = &peer;
                 let compare = move |revision| async move {
                     sleep(cost * BISECTION_FACTOR).await;
                     peer.compare(Some(revision)).await.ok().map(|(_, verdict)| verdict)
                 };
-                bisect(difference, store.compact_revision(), compare).await
+                // etcd no longer has the revisions before a compaction.
+                let compacted = if factor == COMPACTION_FACTOR { revision } else { store.compact_revision() };
+                bisect(difference, compacted, compare).await
             }
             Ok((revision, Verdict::Inconclusive)) => {
                 if skips.allows() {
@@ -90,15 +134,16 @@ pub async fn run(raft: Handle, store: Store, dial: Dialer, result: watch::Sender
             }
             Err(error) => {
                 if failures.allows() {
-                    log_failure(previous, &error);
+                    log_failure(peer.id(), &error);
                 }
                 continue;
             }
         };
         if results.allows_about(comparison.differing_revision.unsigned_abs()) {
-            log_result(previous, comparison);
+            log_result(peer.id(), comparison);
         }
-        result.send_replace(Some(comparison));
+        let etcd_compared_at = (server == Server::Etcd).then(Instant::now);
+        progress.send_replace(Progress { comparison: Some(comparison), etcd_compared_at });
     }
 }
 
@@ -106,22 +151,21 @@ fn max_hash_time(store: &Store) -> Duration {
     Duration::from_millis(store.size().in_use.unsigned_abs() / MIN_BYTES_PER_MS)
 }
 
-fn concerns_removed_member(comparison: &Comparison, status: &StatusResponse) -> bool {
-    comparison.differing_revision != 0
-        && status.members.iter().all(|member| member.id != comparison.differing_member_id)
-}
-
-/// Returns the peer for the next round: the `differing` one, unless that is 0. Otherwise etcd is preferred to Quorate
-/// and followers to the leader, and equally good peers take turns.
-fn choose_peer(status: &StatusResponse, leader: u64, differing: u64, previous: u64) -> Option<u64> {
+/// Returns the peers for the next round, the best first: only the `differing` one, unless that is 0. Otherwise
+/// followers come before the leader, and equally good peers take turns.
+///
+/// Agreement with Quorate says nothing about etcd, so it counts only if all members are known to run Quorate.
+fn choose_peers(status: &StatusResponse, leader: u64, differing: u64, previous: u64) -> Vec<&Member> {
+    let all_run_quorate = status.members.iter().all(|member| member.server() == Server::Quorate);
     let serves_hashes = |member: &&Member| match member.server() {
         Server::Unknown => false,
         Server::Etcd => true,
-        Server::Quorate => !member.is_learner && member.id != status.member_id,
+        Server::Quorate => (all_run_quorate || differing != 0) && !member.is_learner && member.id != status.member_id,
     };
     let peers = status.members.iter().filter(serves_hashes).filter(|peer| differing == 0 || peer.id == differing);
-    let best = peers.min_by_key(|peer| (peer.server() != Server::Etcd, peer.id == leader, peer.id <= previous));
-    best.map(|peer| peer.id)
+    let mut peers = Vec::from_iter(peers);
+    peers.sort_by_key(|peer| (peer.id == leader, peer.id <= previous));
+    peers
 }
 
 /// Narrows a difference down among the revisions after `compacted`. The result is exact if its two revisions are
@@ -184,27 +228,52 @@ mod tests {
         if revision < first_differing { Verdict::Equal } else { Verdict::Different }
     }
 
-    #[test]
-    fn etcd_followers_take_turns() {
-        let status = status(&[Etcd, Etcd, Quorate, Etcd]);
-        assert_eq!([0, 3, 5].map(|previous| choose_peer(&status, 2, 0, previous)), [3, 5, 3].map(Some));
+    fn chosen(status: &StatusResponse, leader: u64, differing: u64, previous: u64) -> Vec<u64> {
+        choose_peers(status, leader, differing, previous).iter().map(|member| member.id).collect()
     }
 
     #[test]
-    fn etcd_leader_and_quorate_voters_are_fallbacks() {
-        assert_eq!(choose_peer(&status(&[Quorate, Etcd]), 3, 0, 0), Some(3));
-        let mut status = status(&[Quorate, Unknown]);
-        assert_eq!(choose_peer(&status, 2, 0, 0), Some(2));
+    fn etcd_followers_take_turns_before_the_leader() {
+        let status = status(&[Etcd, Etcd, Quorate, Etcd]);
+        assert_eq!([0, 3, 5].map(|previous| chosen(&status, 2, 0, previous)), [[3, 5, 2], [5, 3, 2], [3, 5, 2]]);
+    }
+
+    #[test]
+    fn quorate_voters_are_compared_only_if_no_member_may_run_etcd() {
+        assert_eq!(chosen(&status(&[Quorate, Etcd]), 3, 0, 0), [3]);
+        assert!(chosen(&status(&[Quorate, Unknown]), 2, 0, 0).is_empty());
+        let mut status = status(&[Quorate, Quorate]);
         status.members[1].is_learner = true;
-        assert_eq!(choose_peer(&status, 1, 0, 0), None);
+        assert_eq!(chosen(&status, 1, 0, 0), [3]);
     }
 
     #[test]
     fn agreement_with_another_peer_does_not_clear_difference() {
-        assert_eq!(choose_peer(&status(&[Etcd, Quorate]), 3, 3, 3), Some(3));
-        assert_eq!(choose_peer(&status(&[Etcd, Unknown]), 1, 3, 3), None);
-        assert!(!concerns_removed_member(&between(4, 5), &status(&[Etcd, Unknown])));
-        assert!(concerns_removed_member(&between(4, 5), &status(&[Etcd])));
+        assert_eq!(chosen(&status(&[Etcd, Quorate]), 3, 3, 3), [3]);
+        assert!(chosen(&status(&[Etcd, Unknown]), 1, 3, 3).is_empty());
+    }
+
+    #[test]
+    fn difference_ends_with_removal_of_its_member() {
+        let progress = Progress { comparison: Some(between(4, 5)), etcd_compared_at: None };
+        assert_eq!(progress.comparison(&status(&[Etcd, Unknown]).members), Some(between(4, 5)));
+        assert_eq!(progress.comparison(&status(&[Etcd]).members), None);
+    }
+
+    #[test]
+    fn pause_ends_when_etcd_is_back_or_compaction_may_have_repaired_difference() {
+        let pause_ends = Instant::now() + MAX_INTERVAL;
+        for case @ (server, next, has_difference, compact_revision, is_delayed) in [
+            (Etcd, Etcd, false, 9, true),
+            (Etcd, Etcd, true, 5, true),
+            (Etcd, Etcd, true, 9, false),
+            (Quorate, Quorate, false, 5, true),
+            (Quorate, Etcd, false, 5, false),
+        ] {
+            let round = Round { peer: 2, server, compact_revision: 5, pause_ends };
+            let next = &status(&[next]).members[1];
+            assert_eq!(round.delays(next, has_difference, compact_revision), is_delayed, "{case:?}");
+        }
     }
 
     #[tokio::test]

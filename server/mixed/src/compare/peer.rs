@@ -1,7 +1,6 @@
 //! Compares the HashKV of one revision with a peer's, from `/members/hashkv`.
 
 use std::io;
-use std::time::Duration;
 
 use axum::BoxError;
 use bytes::Bytes;
@@ -13,14 +12,18 @@ use hyper_util::rt::TokioExecutor;
 use quorate_consensus::transport::DEFAULT_PEER_PORT;
 use quorate_consensus::{self as consensus, CLUSTER_ID_HEADER, Handle};
 use quorate_machine::background;
-use quorate_store::{self as store, RequestError, Store};
+use quorate_member::takeover::EtcdVersion;
+use quorate_proto::takeover::Member;
+use quorate_store::{self as store, HashKv, RequestError, Store};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 use serde::Deserialize;
 
-use super::compaction::CompactionHash;
+use super::max_hash_time;
 
 const MAX_RESPONSE_BYTES: usize = 4 << 10;
+/// Earlier releases also keep the hash of a compaction that resumed after a restart, which lacks the deleted rows.
+const RELIABLE_COMPACTION_HASHES: EtcdVersion = EtcdVersion::new(3, 5, 10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -57,17 +60,30 @@ struct Header {
     revision: i64,
 }
 
+/// The compared revision, and the verdict.
+pub type Outcome = Result<(i64, Verdict), Error>;
+
 pub struct Peer<'a> {
-    pub raft: &'a Handle,
-    pub store: &'a Store,
-    pub dial: &'a Dialer,
-    pub member: consensus::Member,
-    pub timeout: Duration,
+    raft: &'a Handle,
+    store: &'a Store,
+    dial: &'a Dialer,
+    member: consensus::Member,
+    version: Option<EtcdVersion>,
 }
 
-impl Peer<'_> {
-    /// Compares the histories up to `revision`, or else up to the peer's current one. Also returns that revision.
-    pub async fn compare(&self, revision: Option<i64>) -> Result<(i64, Verdict), Error> {
+impl<'a> Peer<'a> {
+    /// Returns `None` if the member has been removed meanwhile.
+    pub fn new(raft: &'a Handle, store: &'a Store, dial: &'a Dialer, listed: &Member) -> Option<Self> {
+        let member = raft.status().members.into_iter().find(|member| member.id == listed.id)?;
+        Some(Self { raft, store, dial, member, version: EtcdVersion::parse(&listed.version) })
+    }
+
+    pub fn id(&self) -> u64 {
+        self.member.id
+    }
+
+    /// Compares the histories up to `revision`, or else up to the peer's current one.
+    pub async fn compare(&self, revision: Option<i64>) -> Outcome {
         let theirs = self.fetch(revision.unwrap_or(0)).await.map_err(Error::Request)?;
         let revision = revision.unwrap_or(theirs.header.revision);
         // Afterwards, this member has applied every entry that the peer's hash covers.
@@ -81,22 +97,33 @@ impl Peer<'_> {
         Ok((revision, verdict))
     }
 
-    /// Compares the histories up to a compaction, and also returns its revision. Returns `None` until there is one.
-    pub async fn compare_compaction(&self, hash: &mut CompactionHash) -> Result<Option<(i64, Verdict)>, Error> {
-        let Some(ours) = hash.poll(self.store).await? else { return Ok(None) };
+    /// Compares the histories up to a compaction.
+    pub async fn compare_compaction(&self, ours: &HashKv) -> Outcome {
         let theirs = self.fetch(ours.hash_revision).await.map_err(Error::Request)?;
         let verdict = match ours.hash == theirs.hash {
             _ if ours.compact_revision != theirs.compact_revision => Verdict::Inconclusive,
             true => Verdict::Equal,
+            false if self.version < Some(RELIABLE_COMPACTION_HASHES) => Verdict::Inconclusive,
             false => Verdict::Different,
         };
-        Ok(Some((ours.hash_revision, verdict)))
+        Ok((ours.hash_revision, verdict))
+    }
+
+    /// Finds out whether the peer has compacted at a revision that this member didn't have yet.
+    pub async fn compare_rejected_compaction(&self, revision: i64) -> Outcome {
+        let response = self.fetch(revision - 1).await;
+        let is_compacted = response.is_err_and(|error| error.to_string().contains("has been compacted"));
+        // Both may have accepted a later compaction.
+        self.raft.read_barrier().await?;
+        let differs = is_compacted && self.store.compact_revision() < revision;
+        Ok((revision, if differs { Verdict::Different } else { Verdict::Inconclusive }))
     }
 
     async fn fetch(&self, revision: i64) -> Result<HashResponse, BoxError> {
         let mut last_error = BoxError::from("the member has no peer URL");
+        let timeout = self.raft.request_timeout() + max_hash_time(self.store);
         for url in &self.member.peer_urls {
-            match tokio::time::timeout(self.timeout, self.fetch_from(url, revision)).await {
+            match tokio::time::timeout(timeout, self.fetch_from(url, revision)).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => last_error = error,
                 Err(elapsed) => last_error = elapsed.into(),

@@ -8,7 +8,7 @@ use quorate_takeover::etcd::v2_store;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
-use super::{Command, Driver, Error, Exit, QUEUE_CAPACITY, Storage};
+use super::{Command, Driver, Error, Exit, Storage};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::Event;
 
@@ -76,9 +76,9 @@ impl Driver {
         self.lead_if_disks_are_full();
         self.handle_stalls();
         self.tick_backlog();
-        let (options, log) = (self.startup.options(), self.raft.log());
+        let log = self.raft.log();
         self.requests.tick(log.term_of(log.applied()).unwrap_or_default());
-        self.deferred.retain(|(arrived, _)| arrived.elapsed() < 2 * options.election);
+        self.expire_deferred();
         self.flush_if_due();
         self.expire_v2_keys();
     }
@@ -108,25 +108,13 @@ impl Driver {
         }
     }
 
-    /// etcd drops a proposal that it can't append, and its client waits for a timeout. This member tries again.
     fn on_proposal(&mut self, entry: Entry) {
         if entry.kind == EntryKind::ConfChangeV2 {
             self.propose_finalize();
         } else if let Some(entry) = self.admit(entry)
             && !self.propose(entry.kind, entry.data.clone())
-            && self.deferred.len() < QUEUE_CAPACITY
         {
-            self.deferred.push_back((Instant::now(), entry));
+            self.deferred.push(entry);
         }
-    }
-
-    pub(super) fn retry_deferred(&mut self) {
-        // A change was validated against the membership before the pending one.
-        if self.raft.log().pending_change().is_some() {
-            self.deferred.retain(|(_, entry)| entry.kind == EntryKind::Normal);
-        }
-        let mut deferred = std::mem::take(&mut self.deferred);
-        deferred.retain(|(_, entry)| !self.propose(entry.kind, entry.data.clone()));
-        self.deferred = deferred;
     }
 }

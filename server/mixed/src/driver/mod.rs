@@ -2,6 +2,7 @@
 //! ([`output`]). Applying, fsyncing and flushing run concurrently, so that they delay no heartbeat.
 
 mod backlog;
+mod deferred;
 mod finalize;
 mod full_disk;
 mod heartbeats;
@@ -14,13 +15,14 @@ mod storage;
 mod sync;
 mod wal_lag;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backlog::Backlog;
 use bytes::Bytes;
+use deferred::Deferred;
 use heartbeats::Heartbeats;
 use quorate_consensus::{self as consensus, Handle, Startup, Status, Timing};
 use quorate_format::error_chain;
@@ -29,7 +31,7 @@ use quorate_member::data_dir;
 use quorate_raft::{Log, Members, Raft, Settings};
 use quorate_store::apply::Response;
 use quorate_store::{self as store};
-use quorate_wal::{self as wal, Entry, EntryKind};
+use quorate_wal::{self as wal, EntryKind};
 pub use requests::Reply;
 use requests::Requests;
 use storage::Outcomes;
@@ -118,8 +120,7 @@ struct Driver {
     report: watch::Sender<Report>,
     requests: Requests,
     after_sync: SyncQueue,
-    /// Peers' proposals that Raft doesn't accept yet, as during a leadership transfer, with their arrival times.
-    deferred: VecDeque<(Instant, Entry)>,
+    deferred: Deferred,
     backlog: Backlog,
     /// At most one batch.
     applying: JoinSet<Result<Outcomes, Error>>,
@@ -196,15 +197,15 @@ fn spawn(
         state: state.clone(),
     };
     let transport = Transport::new(network, event_sender);
-    let (report, comparison) = (watch::Sender::<Report>::default(), watch::Sender::new(None));
-    let digests = storage.digests.clone();
+    let (report, comparison) = (watch::Sender::<Report>::default(), watch::Sender::default());
+    let (digests, summary) = (storage.digests.clone(), storage.summary.clone());
     let engine = MixedEngine {
         commands: command_sender,
         report: report.subscribe(),
         state,
         comparison: comparison.subscribe(),
         digests: digests.clone(),
-        summary: storage.summary.clone(),
+        summary: summary.clone(),
         transport: transport.clone(),
         store: store.clone(),
         wal: storage.wal.clone(),
@@ -222,7 +223,7 @@ fn spawn(
         report: report.clone(),
         requests: Requests::default(),
         after_sync: SyncQueue::default(),
-        deferred: VecDeque::new(),
+        deferred: Deferred::default(),
         backlog: Backlog::default(),
         applying: JoinSet::new(),
         stalled_for: Duration::ZERO,
@@ -239,7 +240,7 @@ fn spawn(
     driver.publish();
 
     let mut jobs = JoinSet::new();
-    jobs.spawn(compare::run(handle.clone(), store, dial, comparison));
+    jobs.spawn(compare::run(handle.clone(), store, dial, summary, comparison));
     jobs.spawn(version::follow(handle.clone(), transport.clone()));
     // Its own task turns a panic into an error, which stops the member.
     tokio::spawn(supervise(tokio::spawn(driver.run(commands, events)), jobs, report));

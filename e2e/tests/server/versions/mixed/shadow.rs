@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use etcd_client::{Client, CompactionOptions};
+use etcd_client::{Client, CompactionOptions, GetOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
 use quorate_proto::takeover::{Comparison, Stage};
@@ -112,11 +112,8 @@ async fn shadow_reports_first_differing_revision_without_alarming_etcd() {
 async fn large_database_is_compared_without_making_etcd_hash_it() {
     for release in ["3.5", "3.6", "3.7"] {
         let mut mixed = Mixed::start(release, 1, &[]).await;
-        let mut client = mixed.client(ETCD).await;
-        for key in 0..270 {
-            client.put(key.to_string(), vec![0; 1 << 20], None).await.unwrap();
-        }
-        client.put("marked", "original", None).await.unwrap();
+        grow(&mixed).await;
+        mixed.client(ETCD).await.put("marked", "original", None).await.unwrap();
         mixed.add_learner(QUORATE, Flavour::Quorate).await;
         let status = async || mixed.etcdctl(ETCD, "takeover status").await.stdout;
         retry("the warning", async || status().await.find("two compactions").ok_or("none")).await;
@@ -137,6 +134,32 @@ async fn large_database_is_compared_without_making_etcd_hash_it() {
         let differing_member_id = mixed.ids[&ETCD];
         wait_for_comparison(&mixed, Comparison { agreed_revision: 0, differing_revision, differing_member_id }).await;
         assert_contains(&mixed.member(ETCD).get("/metrics").await.unwrap().1, NO_HASHES);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn large_database_that_lacks_a_revision_is_reported_at_a_compaction() {
+    let mut mixed = Mixed::start("3.6", 2, &[]).await;
+    // etcd 3.6 rejects this only at the member that receives it.
+    let future = GetOptions::new().with_revision(i64::MAX);
+    let txn = Txn::new().and_then([TxnOp::put("key", "", None), TxnOp::get("key", Some(future))]);
+    mixed.client(QUORATE).await.txn(txn).await.unwrap_err();
+    grow(&mixed).await;
+    mixed.switch(&[QUORATE], Flavour::Quorate).await;
+    let (differing_revision, differing_member_id) = (compact_anew(&mixed).await, mixed.ids[&ETCD]);
+    wait_for_comparison(&mixed, Comparison { agreed_revision: 0, differing_revision, differing_member_id }).await;
+    assert_contains(&mixed.member(ETCD).get("/metrics").await.unwrap().1, NO_HASHES);
+
+    mixed.remove(ETCD).await;
+    assert_contains(&mixed.etcdctl(QUORATE, "takeover finalize").await.success().unwrap(), "Stage: native.");
+}
+
+/// Fills the database beyond what etcd is asked to hash.
+async fn grow(mixed: &Mixed) {
+    let mut client = mixed.client(ETCD).await;
+    for key in 0..270 {
+        client.put(key.to_string(), vec![0; 1 << 20], None).await.unwrap();
     }
 }
 

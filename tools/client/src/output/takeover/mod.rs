@@ -52,9 +52,9 @@ impl TakeoverStatus {
             members.map(|member| self.name(member.id)).collect::<Vec<_>>().join(", ")
         });
         match self.0.stage() {
-            _ if self.differs() => {
-                "Switch no more members. Read that revision on both, and replace the member that is wrong.".to_owned()
-            }
+            _ if self.differs() => "Switch no more members. Read that revision on both, or the current one if it is \
+                                    compacted, and replace the member that is wrong."
+                .to_owned(),
             _ if !disconnected.is_empty() => format!("Start or remove the disconnected members: {disconnected}."),
             Stage::Shadow => format!(
                 "Switch the etcd members to Quorate, one at a time: {etcd}. Or end the trial with `etcdctl member \
