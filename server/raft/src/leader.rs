@@ -13,6 +13,8 @@ use crate::message::{Kind, Message};
 
 /// Members batch their reads, so only retries can reach this limit.
 const MAX_PENDING_READS: usize = 4096;
+/// Election timeouts by which slow disks may delay a leader's step-down.
+const MAX_FSYNC_TIMEOUTS: u32 = 10;
 
 #[derive(Default)]
 pub struct Leader {
@@ -98,8 +100,10 @@ impl Raft {
     pub(super) fn tick_leader(&mut self) {
         self.send_heartbeats();
         let (Role::Leader(leader), timeout) = (&mut self.role, self.settings.election_ticks) else { return };
-        // etcd checks once per election timeout, and so steps down after one and a half on average.
-        let has_quorum = leader.reached_by_quorum(|progress| progress.idle_ticks < timeout + timeout / 2);
+        // etcd checks once per election timeout, and so steps down after one and a half on average. Its followers don't
+        // respond during an fsync, and its leader's timer pauses during its own.
+        let slow_disks = (2 * self.fsync_ticks.saturating_sub(1)).min(MAX_FSYNC_TIMEOUTS * timeout);
+        let has_quorum = leader.reached_by_quorum(|progress| progress.idle_ticks < timeout + timeout / 2 + slow_disks);
         leader.progress.values_mut().for_each(|progress| progress.idle_ticks = progress.idle_ticks.saturating_add(1));
         if let Some(transfer) = &mut leader.transfer {
             // The request to campaign may have been lost.

@@ -37,6 +37,7 @@ pub struct Raft {
     members: Members,
     /// Ticks since the last leader contact, granted vote or campaign.
     idle_ticks: u32,
+    fsync_ticks: u32,
     actions: Vec<Action>,
 }
 
@@ -100,7 +101,8 @@ impl Raft {
     pub fn new(settings: Settings, saved: HardState, log: Log, members: Members) -> Self {
         let HardState { term, vote, .. } = saved;
         let role = Role::Follower { leader: 0 };
-        let mut raft = Self { settings, term, vote, role, log, members, idle_ticks: 0, actions: Vec::new() };
+        let mut raft =
+            Self { settings, term, vote, role, log, members, idle_ticks: 0, fsync_ticks: 0, actions: Vec::new() };
         // A snapshot can become durable before its term does.
         if raft.log.last().term > term {
             raft.save_vote(raft.log.last().term, 0);
@@ -132,6 +134,11 @@ impl Raft {
     /// Advances the timers by one heartbeat interval.
     pub fn tick(&mut self, random: u32) {
         if self.is_leader() { self.tick_leader() } else { self.tick_election(random) }
+    }
+
+    /// Reports how long this member's last fsync took. A leader expects its followers to be as slow.
+    pub fn set_fsync_ticks(&mut self, ticks: u32) {
+        self.fsync_ticks = ticks;
     }
 
     /// Handles any message except `Prop`, whose entries go to [`propose`](Self::propose).

@@ -110,6 +110,23 @@ async fn leader_of_mixed_cluster_with_stalled_wal_keeps_its_term_if_others_have_
 
 #[tokio::test]
 #[ignore = "needs root, tools, time"]
+async fn leader_of_mixed_cluster_keeps_its_term_while_all_fsyncs_exceed_election_timeout() {
+    let mut cluster = deploy("mixed short-timeouts").await;
+    let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    for at in 0..3 {
+        cluster.machines.member(at).iter().for_each(|running| running.disk.delay(Duration::from_millis(1100)));
+    }
+    let mut put = async || leader.put("key", "value", None).await.unwrap().header().unwrap().raft_term();
+    let term = put().await;
+    // The quorum now needs the member that runs etcd.
+    cluster.kill(1).await.unwrap();
+    for _ in 0..5 {
+        assert_eq!(put().await, term);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools, time"]
 async fn leader_of_mixed_cluster_appends_only_small_writes_while_it_cannot_commit() {
     let mut cluster = deploy("unfinalized").await;
     let mut leader = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();

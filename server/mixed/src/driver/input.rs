@@ -68,6 +68,7 @@ impl Driver {
     }
 
     pub(super) fn on_tick(&mut self) {
+        self.raft.set_fsync_ticks(self.after_sync.tick());
         // The election timer pauses during fsyncs, as in etcd. An etcd leader sends no heartbeats during its own.
         if self.raft.is_leader() && !self.transport.is_muted() || !self.after_sync.is_syncing() {
             self.raft.tick(rand::random());

@@ -18,6 +18,9 @@ pub struct SyncQueue {
     /// The number of the last command that saves a vote.
     last_vote: u64,
     waiting: VecDeque<(u64, Message)>,
+    /// `durable` at the previous tick, and the ticks that the fsync in progress has taken.
+    ticked: (u64, u32),
+    last_fsync_ticks: u32,
 }
 
 impl SyncQueue {
@@ -36,6 +39,16 @@ impl SyncQueue {
     pub fn vote_callback(&mut self) -> impl FnOnce(io::Result<()>) + Send + use<> {
         self.last_vote = self.issued + 1;
         self.callback()
+    }
+
+    /// Returns how many ticks the last completed fsync took.
+    pub fn tick(&mut self) -> u32 {
+        let durable = *self.durable.borrow();
+        if durable != self.ticked.0 {
+            (_, self.last_fsync_ticks) = std::mem::replace(&mut self.ticked, (durable, 0));
+        }
+        self.ticked.1 += u32::from(self.is_syncing());
+        self.last_fsync_ticks
     }
 
     pub fn is_syncing(&self) -> bool {
