@@ -1,6 +1,6 @@
 //! The backup catalogue: lists, prunes and deletes backups, and garbage-collects abandoned uploads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
 use jiff::{SignedDuration, Timestamp};
@@ -9,7 +9,7 @@ use object_store::{ObjectMeta, ObjectStore};
 use quorate_backup_report::Summary;
 use serde::Deserialize;
 
-use crate::changes::ChunkName;
+use crate::changes::{ChunkName, HistoryId, Survey};
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
 use crate::report::{Failure, Reason};
 use crate::retention::{self, Retention};
@@ -23,7 +23,7 @@ const CONCURRENT_DELETES_MAX: usize = 32;
 /// A backup without a manifest counts as abandoned if nothing was written to it for this long.
 const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(24);
 /// Tolerated clock skew between the backup host and the object store.
-const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
+pub(crate) const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -80,6 +80,10 @@ pub struct Listing {
     pub entries: Vec<Entry>,
     /// Number of backups with an unreadable manifest. Their IDs are logged.
     pub unreadable: usize,
+    /// The ID of the one among them that was stored last, and that time.
+    pub newest_unreadable: Option<(String, Timestamp)>,
+    /// The ID of a backup that has parts but no manifest, if there is any.
+    pub unfinished: Option<String>,
 }
 
 /// A listed backup. `manifest.parts` is cleared to save memory; `stored_bytes` is the total size of the parts.
@@ -118,7 +122,8 @@ pub async fn read(store: &dyn ObjectStore, id: &str) -> Result<Manifest, Error> 
 pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<Listing, Error> {
     let mut listed = store.list(Some(&Path::from(layout::BACKUPS)));
     let mut entries = Vec::new();
-    let mut unreadable = 0;
+    let (mut unreadable, mut newest_unreadable) = (0, None);
+    let mut committed = BTreeSet::new();
     let mut found_bytes: BTreeMap<String, u64> = BTreeMap::new();
     while let Some(object) = listed.try_next().await.map_err(list_error)? {
         let Some(id) = id_of_manifest(&object) else {
@@ -127,6 +132,7 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
             }
             continue;
         };
+        committed.insert(id.clone());
         let mut manifest = match read(store, &id).await {
             Ok(manifest) => manifest,
             // The backup was deleted after it was listed.
@@ -134,6 +140,7 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
             Err(error) if error.reason() == Reason::BackupDamaged => {
                 tracing::warn!(id, error = &error as &dyn std::error::Error, "ignoring a backup that can't be read");
                 unreadable += 1;
+                newest_unreadable = newest_unreadable.max(Some((modified(&object).unwrap_or(Timestamp::MAX), id)));
                 continue;
             }
             Err(error) => return Err(error),
@@ -158,10 +165,11 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
         let key = |entry: &Entry| (entry.time, entry.manifest.taken, entry.manifest.id.clone());
         key(other).cmp(&key(one))
     });
-    Ok(Listing { entries, unreadable })
+    let unfinished = found_bytes.into_keys().find(|id| !committed.contains(id));
+    Ok(Listing { entries, unreadable, newest_unreadable: newest_unreadable.map(|(time, id)| (id, time)), unfinished })
 }
 
-fn modified(object: &ObjectMeta) -> Option<Timestamp> {
+pub(crate) fn modified(object: &ObjectMeta) -> Option<Timestamp> {
     Timestamp::from_millisecond(object.last_modified.timestamp_millis()).ok()
 }
 
@@ -178,7 +186,7 @@ fn id_of_manifest(object: &ObjectMeta) -> Option<String> {
 impl Listing {
     pub fn summary(&self) -> Summary {
         let id = |entry: Option<&Entry>| entry.map(|entry| entry.manifest.id.clone()).unwrap_or_default();
-        let Self { entries, unreadable } = self;
+        let Self { entries, unreadable, .. } = self;
         Summary {
             count: entries.len(),
             oldest: id(entries.last()),
@@ -235,6 +243,15 @@ pub async fn prune(
     };
     let is_in_scope = |entry: &&Entry| branch.is_none_or(|branch| branch == entry.manifest.branch.as_deref());
     let mut listed = list(store, cluster_id).await?;
+    // The oldest backup of each history comes last, and wins.
+    let in_scope = listed.entries.iter().filter(is_in_scope);
+    let mut starts = BTreeMap::new();
+    starts.extend(in_scope.map(|entry| (HistoryId::of(&entry.manifest), entry.time)));
+    for (history, oldest) in starts {
+        if let Err(failure) = note_start(store, &history, oldest).await {
+            tracing::warn!(error = failure.message, "can't store since when the cluster has backups");
+        }
+    }
     let mut pruned = PruneOutcome::default();
     for id in expired_ids(listed.entries.iter().filter(is_in_scope), &retention, now) {
         if pruned.record_result(delete(store, &id).await) {
@@ -260,6 +277,19 @@ pub async fn prune(
         pruned.record_result(delete(store, &id).await);
     }
     Ok(PruneOutcome { remaining: listed, ..pruned })
+}
+
+/// Stores when a cluster first wrote to the store, unless that is done. Otherwise pruning would hide that it ran at the
+/// same time as another one, and `--latest` would take it for that cluster's successor.
+async fn note_start(store: &dyn ObjectStore, history: &HistoryId, oldest_backup: Timestamp) -> Result<(), Failure> {
+    let prefix = format!("{}/{}", history.prefix(), layout::SINCE);
+    if store.list(Some(&Path::from(&*prefix))).try_next().await.map_err(list_error)?.is_some() {
+        return Ok(());
+    }
+    let log = Survey::list(store, Some(history)).await?.logs.remove(history);
+    let since = log.map_or(oldest_backup, |log| log.first.stored.min(oldest_backup));
+    let name = format!("{prefix}/{}", since.as_millisecond());
+    Ok(store::put_new(store, &name, bytes::Bytes::new()).await.map_err(Error::Store)?)
 }
 
 /// Returns the IDs of the backups that `retention` doesn't keep.
@@ -417,7 +447,7 @@ mod tests {
 
     async fn names(store: &InMemory, prefix: &str) -> Vec<String> {
         let listed: Vec<_> = store.list(Some(&Path::from(prefix))).try_collect().await.unwrap();
-        listed.into_iter().map(|object| object.location.to_string()).collect()
+        listed.into_iter().map(|object| object.location.to_string()).filter(|name| !name.contains("/since/")).collect()
     }
 
     async fn ids(store: &InMemory, cluster_id: Option<&str>) -> Vec<String> {
@@ -514,7 +544,7 @@ mod tests {
         assert_eq!(prune(&slow, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().failure, None);
         assert!(started.elapsed() < 32 * latency, "{:?}", started.elapsed());
         let left: Vec<ObjectMeta> = slow.list(Some(&Path::from("changes"))).try_collect().await.unwrap();
-        assert!(left.is_empty(), "{left:?}");
+        assert!(left.iter().all(|object| object.location.as_ref().contains("/since/")), "{left:?}");
     }
 
     #[tokio::test]

@@ -16,6 +16,7 @@ use crate::command::changes::Changes;
 use crate::command::copy::Copy;
 use crate::command::export::Export;
 use crate::command::flags::{MemberArguments, StoreAccess};
+use crate::command::list;
 use crate::command::mirror::Mirror;
 use crate::command::prune::{Delete, Prune};
 use crate::command::record::Record;
@@ -23,9 +24,9 @@ use crate::command::restore::Restore;
 use crate::command::take::Take;
 use crate::command::undo::Undo;
 use crate::command::verify::Verify;
-use crate::report::{self, Failure};
+use crate::report::{self, Failure, Reason};
 use crate::restore::{self, SelectedBackup};
-use crate::{catalogue, layout, transfer};
+use crate::{layout, transfer};
 
 /// The value of `--report` in the operator's pods.
 const OPERATOR_REPORT: &str = "/dev/termination-log";
@@ -172,33 +173,18 @@ async fn run(command: Command, is_operator: bool, stop: CancellationToken) -> Re
         Command::Record(record) => Some(Box::pin(record.run(is_operator, stop)).await),
         Command::Take(take) => Some(Box::pin(take.run(is_operator, stop)).await),
         // The other commands can be cancelled at any point: the next run cleans up after them.
-        Command::List(access) => stop.run_until_cancelled(run_list(&access)).await,
+        Command::List(access) => stop.run_until_cancelled(list::run(&access)).await,
         Command::Verify(verify) => stop.run_until_cancelled(verify.run()).await,
         Command::Prune(prune) => stop.run_until_cancelled(prune.run()).await,
         Command::Delete(delete) => stop.run_until_cancelled(delete.run(is_operator)).await,
         Command::Export(command) => stop.run_until_cancelled(run_export(command)).await,
-        Command::Restore(command) => stop.run_until_cancelled(run_restore(command)).await,
+        Command::Restore(command) => stop.run_until_cancelled(run_restore(command, is_operator)).await,
         Command::Copy(command) => stop.run_until_cancelled(run_copy(command)).await,
         Command::Changes(changes) => stop.run_until_cancelled(changes.run()).await,
         Command::Undo(undo) => stop.run_until_cancelled(Box::pin(undo.run())).await,
         Command::Mirror(mirror) => stop.run_until_cancelled(run_mirror(mirror)).await,
     };
     result.unwrap_or_else(|| Err(Failure::stopped()))
-}
-
-async fn run_list(access: &StoreAccess) -> Result<Value, Failure> {
-    let listed = catalogue::list(&*access.open()?, None).await?;
-    let mut out = std::io::stdout().lock();
-    for entry in &listed.entries {
-        let mut line = entry.manifest.report();
-        line.stored_bytes = entry.stored_bytes;
-        // Writing fails if the reader has closed the pipe.
-        if writeln!(out, "{}", json!(line)).is_err() {
-            break;
-        }
-    }
-    drop(out);
-    Ok(json!({"catalogue": listed.summary()}))
 }
 
 async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
@@ -215,8 +201,10 @@ async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
     Ok(report)
 }
 
-async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
-    let FromStore { access, command } = command;
+async fn run_restore(command: FromStore<Restore>, is_operator: bool) -> Result<Value, Failure> {
+    let FromStore { access, mut command } = command;
+    // After an empty result the server creates the member, so its origin isn't recorded.
+    command.member.idempotent |= command.allow_empty;
     let source = command.source(&access.redacted_url());
     if command.member.should_skip(&source)? {
         let mut report = restore_report(None::<()>);
@@ -226,19 +214,33 @@ async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
         }
         return Ok(report);
     }
-    let store = access.open()?;
+    if command.choice.latest && command.member.has_peers()? {
+        return Err(restore::Error::AmbiguousLatest.into());
+    }
+    let may_be_empty = command.allow_empty && command.choice.backup == restore::BackupSelector::default();
+    let store = match access.open() {
+        // Kubernetes guarantees that the volume is mounted, and only the first backup creates the directory on it.
+        Err(Failure { error: Reason::StoreMissing, .. }) if may_be_empty && is_operator => {
+            return Ok(json!({"empty": true}));
+        }
+        opened => opened?,
+    };
     if let Some(name) = command.snapshot.clone() {
         return Ok(restore_report(command.run_from_snapshot(&source, &*store, &name).await?));
     }
     let keys = access.keys()?;
-    let chosen = restore::choose(&*store, &command.choice).await?;
+    let Some(state) = command.choice.choose(&store, &keys).await? else {
+        return if may_be_empty { Ok(json!({"empty": true})) } else { Err(command.choice.empty_error()) };
+    };
+    let chosen = &state.backup;
     let chunk_store = ChunkStore::for_backup(&chosen.manifest, store.clone(), keys.clone());
     let fetch = async |path: &Path| {
         let to_error = |source| restore::Error::Dir { path: path.to_owned(), source };
         let file = quorate_format::private_file::create(path).map_err(to_error)?;
         transfer::download(&*store, &chosen.manifest, &keys, file).await.map(drop).map_err(restore::Error::Transfer)
     };
-    Ok(restore_report(command.run(&source, &chosen, chunk_store, fetch).await?))
+    let restored = command.run(&source, &state, &*store, chunk_store, fetch).await;
+    restored.map(restore_report).map_err(|error| command.choice.explain(error.into(), &state))
 }
 
 async fn run_copy(command: FromMembers<Copy>) -> Result<Value, Failure> {

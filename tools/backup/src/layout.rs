@@ -4,6 +4,7 @@
 //! backups/ID/manifest.json           written last, and never overwritten
 //! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own prefix
 //! changes/CLUSTER/AFTER-LAST-SHA256  recorded changes of the revisions AFTER + 1 to LAST
+//! changes/CLUSTER/since/UNIX_MS      empty; when the cluster first wrote to the store
 //! ```
 //!
 //! The changes of a branch are in `changes/CLUSTER.BRANCH`.
@@ -15,6 +16,7 @@ use jiff::Timestamp;
 
 pub const BACKUPS: &str = "backups";
 pub const CHANGES: &str = "changes";
+pub const SINCE: &str = "since";
 pub const MANIFEST: &str = "manifest.json";
 const ID_BYTES_MAX: usize = 128;
 const BRANCH_BYTES_MAX: usize = 32;

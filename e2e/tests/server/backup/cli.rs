@@ -41,7 +41,7 @@ impl Fixture {
         self.cli = cli.argument(binaries::backup().unwrap().to_str().unwrap());
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
@@ -119,7 +119,7 @@ async fn start_member() -> Cluster {
     cluster
 }
 
-fn unstarted() -> Cluster {
+pub(super) fn unstarted() -> Cluster {
     Cluster::builder(Flavour::under_test(), 1).prepare().unwrap()
 }
 

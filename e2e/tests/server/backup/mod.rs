@@ -2,6 +2,7 @@
 
 pub(crate) mod buckets;
 pub(crate) mod cli;
+pub(crate) mod latest;
 pub(crate) mod mirror;
 pub(crate) mod policy;
 pub(crate) mod undo;

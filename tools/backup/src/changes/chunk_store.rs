@@ -8,11 +8,12 @@ use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+use super::survey::CLUSTERS_MAX;
 use super::{Chunk, ChunkError, ChunkName, RecoveryTarget};
 use crate::codec::{self, DecryptionKeys, Encoding};
 use crate::layout;
 use crate::manifest::{BYTES_MAX, Compression, Encryption, Manifest};
-use crate::report::Reason;
+use crate::report::{Failure, Reason};
 use crate::store;
 
 /// Maximum size of a chunk's object. One revision can have more rows than a chunk normally holds.
@@ -38,6 +39,8 @@ pub enum ChunkStoreError {
          earlier revision"
     )]
     TooMany,
+    #[error("the store has the changes of more than {CLUSTERS_MAX} clusters: delete those of old ones")]
+    TooManyClusters,
 }
 
 impl ChunkStoreError {
@@ -47,8 +50,14 @@ impl ChunkStoreError {
             Self::Codec { source: codec::Error::KeyMissing | codec::Error::KeyWrong(_), .. } => Reason::KeyMissing,
             Self::Codec { .. } => Reason::BackupDamaged,
             Self::Chunk { .. } | Self::ChecksumMismatch(_) => Reason::BackupDamaged,
-            Self::TooMany => Reason::Other,
+            Self::TooMany | Self::TooManyClusters => Reason::Other,
         }
+    }
+}
+
+impl From<ChunkStoreError> for Failure {
+    fn from(error: ChunkStoreError) -> Self {
+        Self::new(error.reason(), &error)
     }
 }
 
@@ -214,7 +223,9 @@ impl ChunkStore {
     pub async fn try_read(&self, name: &ChunkName) -> Result<Option<Chunk>, ChunkStoreError> {
         match self.read(name).await {
             Ok(chunk) => Ok(Some(chunk)),
-            Err(error @ (ChunkStoreError::Store(_) | ChunkStoreError::TooMany)) => Err(error),
+            Err(error @ (ChunkStoreError::Store(_) | ChunkStoreError::TooMany | ChunkStoreError::TooManyClusters)) => {
+                Err(error)
+            }
             Err(
                 error @ (ChunkStoreError::Chunk { .. }
                 | ChunkStoreError::ChecksumMismatch(_)

@@ -6,6 +6,7 @@
 //! - [`ChunkStore`] reads and writes chunks.
 //! - [`ChunkChain`] selects the rows to replay.
 //! - [`Query`] finds the revisions that changed a prefix.
+//! - [`Survey`] tells how far each cluster's change log reaches.
 
 mod chain;
 mod chunk;
@@ -13,6 +14,7 @@ mod chunk_builder;
 mod chunk_store;
 mod history;
 mod name;
+mod survey;
 
 pub use chain::{ChunkChain, ChunkRelevance, RecoveryPoint, RecoveryTarget};
 pub use chunk::{CHUNK_BYTES, Chunk, ChunkError, Lease, Row, RowDigest, Watermark};
@@ -20,3 +22,4 @@ pub use chunk_builder::{ChunkBuilder, WatchError, WatchStart};
 pub use chunk_store::{ChunkStore, ChunkStoreError};
 pub use history::{History, Query, RevisionSummary};
 pub use name::ChunkName;
+pub use survey::{HistoryId, Log, StoredChunk, Survey};

@@ -4,6 +4,7 @@ pub mod changes;
 pub mod copy;
 pub mod export;
 pub mod flags;
+pub mod list;
 mod listing;
 pub mod mirror;
 pub mod prune;

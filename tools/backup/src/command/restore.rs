@@ -11,10 +11,11 @@ use serde::Serialize;
 
 use super::flags::StoreAccess;
 use crate::catalogue;
-use crate::changes::ChunkStore;
+use crate::changes::{ChunkStore, ChunkStoreError, HistoryId, Survey};
+use crate::manifest::Manifest;
 use crate::restore::{
-    BackupSelector, DataSource, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedBackup, await_recorder,
-    snapshot,
+    BackupSelector, DataSource, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedState, StateSelector,
+    await_recorder, snapshot,
 };
 use crate::store::ClientError;
 
@@ -30,10 +31,15 @@ const USERS_WARNING: &str = "users, roles and passwords are those of the backup,
 #[derive(Clone, Debug, clap::Args)]
 pub struct Restore {
     #[command(flatten)]
-    pub choice: BackupSelector,
+    pub choice: StateSelector,
+
+    /// With --latest: succeed without a data directory if the store has no backup and no recorded change. Implies
+    /// --idempotent
+    #[arg(long, requires = "latest", conflicts_with_all = ["at", "at_revision", "snapshot"])]
+    pub allow_empty: bool,
 
     /// Restore this object in the store, a file from `etcdctl snapshot save`, instead of a backup
-    #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id"])]
+    #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id", "latest"])]
     pub snapshot: Option<String>,
 
     #[command(flatten)]
@@ -70,7 +76,7 @@ pub struct RestoreReport {
     pub database_bytes: u64,
     /// Number of MVCC rows replayed from the change log.
     pub changes: u64,
-    /// The point in time reached by a restore with `--at` or `--at-revision`.
+    /// The point in time reached by a restore with `--at`, `--at-revision` or `--latest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached_time: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,21 +85,21 @@ pub struct RestoreReport {
 
 impl Restore {
     pub fn source(&self, redacted_url: &str) -> DataSource {
-        let Self { choice, snapshot, bump_revision, member: _, mark_compacted: _ } = self.clone();
-        let BackupSelector { id, cluster_id, at, at_revision } = choice;
+        let Self { choice, snapshot, bump_revision, member: _, mark_compacted: _, allow_empty: _ } = self.clone();
+        let StateSelector { backup: BackupSelector { id, cluster_id, at, at_revision }, latest } = choice;
         // A query may contain a token.
         let url = redacted_url.split('?').next().unwrap_or_default().trim_end_matches('/').to_owned();
         let at = at.map(|at| if at.is_now { "now".to_owned() } else { at.time.to_string() });
-        DataSource::Store { url, snapshot, id, cluster_id, at, at_revision, bump_revision }
+        DataSource::Store { url, snapshot, id, cluster_id, at, at_revision, latest, bump_revision }
     }
 
     /// Handles an existing member whose restore didn't record its source: fails if that can't have been `--id`, and
     /// otherwise returns a warning.
     pub async fn check_unrecorded(&self, access: &StoreAccess) -> Result<Option<&'static str>, Error> {
         let Some(restore) = self.member.unrecorded_restore() else { return Ok(None) };
-        let is_pitr = self.choice.recovery_target().is_some();
+        let is_pitr = self.choice.latest || self.choice.backup.recovery_target().is_some();
         // A start script must also work after the store or the backup is gone.
-        if let Some(id) = &self.choice.id
+        if let Some(id) = &self.choice.backup.id
             && let Ok(store) = access.open()
             && let Ok(Ok(manifest)) = tokio::time::timeout(MANIFEST_TIMEOUT, catalogue::read(&*store, id)).await
             && (restore.precedes(&manifest) || (!is_pitr && restore.differs_from(&manifest, self.bump_revision)))
@@ -108,17 +114,27 @@ impl Restore {
     ///
     /// Returns `None` if the data directory is already initialized.
     pub async fn run(
-        self,
+        &self,
         source: &DataSource,
-        chosen: &SelectedBackup,
+        state: &SelectedState,
+        store: &dyn ObjectStore,
         chunk_store: ChunkStore,
         fetch: impl AsyncFnOnce(&Path) -> Result<(), Error>,
     ) -> Result<Option<RestoreReport>, Error> {
         let Some(prepared) = self.member.prepare(source)? else { return Ok(None) };
-        if prepared.has_peers() && self.choice.at.is_some_and(|at| at.is_now) {
+        if prepared.has_peers() && self.choice.backup.at.is_some_and(|at| at.is_now) {
             return Err(Error::AmbiguousNow);
         }
-        let (manifest, target) = (&chosen.manifest, self.choice.recovery_target());
+        let (manifest, target) = (&state.backup.manifest, state.target);
+        let warning = match target {
+            Some(_) => Some(USERS_WARNING.to_owned()),
+            None if self.choice.latest => None,
+            // The backup alone must be restorable, whatever the state of the change log.
+            None => omitted_changes(store, &chunk_store, manifest).await.unwrap_or_else(|error| {
+                tracing::warn!(error = &error as &dyn std::error::Error, "can't list the recorded changes");
+                Some("the store may have recorded changes after this backup, but they can't be listed".to_owned())
+            }),
+        };
         let objects = match target {
             Some(target) => {
                 await_recorder(&chunk_store, manifest.revision, target).await;
@@ -139,7 +155,7 @@ impl Restore {
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached } =
             prepared.restore(snapshot, self.bump_revision, None, replay).await?;
         let received = reached.and_then(|reached| reached.time());
-        let warnings: Vec<&str> = target.map(|_| USERS_WARNING).into_iter().chain(chosen.warning.as_deref()).collect();
+        let warnings: Vec<&str> = warning.as_deref().into_iter().chain(state.backup.warning.as_deref()).collect();
         Ok(Some(RestoreReport {
             id: manifest.id.clone(),
             cluster_id: Some(manifest.cluster_id.clone()),
@@ -185,4 +201,21 @@ impl Restore {
             warning: None,
         }))
     }
+}
+
+/// Returns a warning if the store has recorded changes after the backup.
+async fn omitted_changes(
+    store: &dyn ObjectStore,
+    chunk_store: &ChunkStore,
+    backup: &Manifest,
+) -> Result<Option<String>, ChunkStoreError> {
+    let history = HistoryId::of(backup);
+    let log = Survey::list(store, Some(&history)).await?.logs.remove(&history);
+    let Some(log) = log.filter(|log| log.revision() > backup.revision) else { return Ok(None) };
+    let (count, (_, time)) = (log.revision() - backup.revision, log.last.times(chunk_store).await?);
+    let revisions = if count == 1 { "revision" } else { "revisions" };
+    Ok(Some(format!(
+        "the changes that were recorded after this backup are left out ({count} {revisions}, up to {time:.0}); \
+         --latest (on Kubernetes: select.latest) includes them"
+    )))
 }

@@ -113,6 +113,11 @@ impl NewMember {
         UnrecordedRestore::find(&self.member_dir()?, &self.cluster().ok()?).filter(|_| !self.accepts_any_member())
     }
 
+    /// Validates the flags, and returns whether the new cluster has other members.
+    pub fn has_peers(&self) -> Result<bool, Error> {
+        Ok(self.cluster()?.members.len() > 1)
+    }
+
     fn accepts_any_member(&self) -> bool {
         self.idempotent || self.member_state.is_some()
     }

@@ -33,6 +33,11 @@ pub enum Error {
          revision that it reports to all members with --at-revision"
     )]
     AmbiguousNow,
+    #[error(
+        "--latest could restore different data on each member: run `quorate-backup verify --latest`, and pass the \
+         backup and the revision that it reports to all members with --id and --at-revision"
+    )]
+    AmbiguousLatest,
     #[error("the snapshot can't be read")]
     Snapshot(#[from] quorate_format::bbolt::Error),
     #[error(transparent)]
@@ -96,7 +101,7 @@ impl Error {
             }
             Self::Connect(error) => error.reason(),
             Self::MemberExists(_) | Self::StoreLost(_) => Reason::MemberExists,
-            Self::AmbiguousNow => Reason::InvalidArguments,
+            Self::AmbiguousNow | Self::AmbiguousLatest => Reason::InvalidArguments,
             Self::NoSpace { .. } => Reason::NoSpace,
             Self::Authentication | Self::RootPassword(_) => Reason::InvalidArguments,
             Self::Transfer(error) => error.reason(),
@@ -104,7 +109,7 @@ impl Error {
             Self::ChangesMissing(_) | Self::Restore(quorate_restore::Error::Compacted { .. }) => Reason::ChangesMissing,
             Self::Snapshot(_) | Self::Checksum => Reason::BackupDamaged,
             Self::ChunkStore(error) => error.reason(),
-            Self::Change(error) => {
+            Self::Change(error) | Self::Restore(quorate_restore::Error::Changes(error)) => {
                 error.downcast_ref::<ChunkStoreError>().map_or(Reason::Other, ChunkStoreError::reason)
             }
             Self::Rpc(status) => etcd::reason(status),

@@ -1,6 +1,7 @@
 //! Restores data directories for new members, from a backup and its change log or from a running cluster.
 //!
 //! - [`choose`] selects the backup, and [`Replay`] streams the changes after it.
+//! - [`StateSelector`] adds `--latest`, for which [`succession`] picks the cluster.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
 //! - [`provenance`] recognizes a directory that the same command has written.
 //! - [`auth`] keeps the restored data from locking out the new cluster's administrator.
@@ -9,15 +10,18 @@
 mod auth;
 mod data_dir;
 mod error;
+mod latest;
 mod provenance;
 mod replay;
 mod select;
 pub mod snapshot;
 mod space;
+mod succession;
 
 pub use auth::AuthState;
 pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome};
 pub use error::Error;
+pub use latest::{SelectedState, StateSelector};
 pub use provenance::DataSource;
 pub use replay::{Replay, ReplayBase, await_recorder, verify_replay};
 pub use select::{BackupSelector, SelectedBackup, TargetTime, choose};

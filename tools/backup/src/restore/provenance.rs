@@ -37,6 +37,8 @@ pub enum DataSource {
         cluster_id: Option<String>,
         at: Option<String>,
         at_revision: Option<i64>,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        latest: bool,
         bump_revision: Option<u64>,
     },
     /// Sorted.

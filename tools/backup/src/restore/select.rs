@@ -103,7 +103,7 @@ pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<
 /// Newest means by time, not by revision, because a restored cluster can keep its ID and continue from an earlier
 /// revision. The exception is a backup dated after `now`, which indicates clock skew. It is ignored if a correctly
 /// dated backup of the same cluster has a higher revision.
-fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
+pub(super) fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
     let allowed = || newest_first.iter().filter(|entry| choice.matches(&entry.manifest));
     let is_outdated = |manifest: &Manifest| {
         let is_later = |other: &Manifest| {
@@ -115,7 +115,7 @@ fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Times
     allowed().filter(|entry| !is_outdated(&entry.manifest) && seen.insert(entry.manifest.history())).collect()
 }
 
-fn missing_error(choice: &BackupSelector, oldest: Option<&Entry>) -> Failure {
+pub(super) fn missing_error(choice: &BackupSelector, oldest: Option<&Entry>) -> Failure {
     let message = match (oldest.map(|oldest| &oldest.manifest), &choice.cluster_id) {
         (Some(Manifest { id, taken, revision, .. }), _) => format!(
             "every backup is newer than the requested time or revision; the oldest, {id}, was taken at {taken} at \
@@ -132,17 +132,27 @@ fn missing_error(choice: &BackupSelector, oldest: Option<&Entry>) -> Failure {
 /// Builds the error for an ambiguous selection, listing as many candidates as fit. The operator shows this message too,
 /// so it also names the CRD field.
 fn ambiguous_error(candidates: &[&Entry]) -> Failure {
-    const MORE: &str = "; `quorate-backup list` shows more";
-    let mut message = format!(
+    let message = format!(
         "choose a backup with --id (on Kubernetes: select.id), because this store has backups of {} clusters; the \
          newest of each",
         candidates.len()
     );
-    for (number, Entry { manifest, .. }) in candidates.iter().enumerate() {
+    let line = |Entry { manifest, .. }: &&Entry| {
         let Manifest { id, cluster_id, taken, revision, database_bytes, .. } = manifest;
         let branch = manifest.branch.as_ref().map(|branch| format!(", branch {branch}")).unwrap_or_default();
-        let (separator, size) = (if number == 0 { ':' } else { ';' }, format_size(*database_bytes));
-        let line = format!("{separator} {id} (cluster {cluster_id}{branch}, {taken:.0}, revision {revision}, {size})");
+        format!(
+            "{id} (cluster {cluster_id}{branch}, {taken:.0}, revision {revision}, {})",
+            format_size(*database_bytes)
+        )
+    };
+    ambiguous(message, candidates.iter().map(line))
+}
+
+/// Appends as many candidates to the message as fit.
+pub(super) fn ambiguous(mut message: String, candidates: impl Iterator<Item = String>) -> Failure {
+    const MORE: &str = "; `quorate-backup list` shows more";
+    for (number, candidate) in candidates.enumerate() {
+        let line = format!("{} {candidate}", if number == 0 { ':' } else { ';' });
         if message.len() + line.len() + MORE.len() > MESSAGE_CHARS_MAX {
             message += MORE;
             break;

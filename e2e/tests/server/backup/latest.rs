@@ -1,0 +1,137 @@
+//! Restores the latest state in a store, as a cluster does that returns after a disaster.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use serde_json::{Value, json};
+
+use super::cli::{Fixture, target_flags, unstarted};
+use super::undo::{contents, endpoints, write};
+
+const BOOTSTRAP: &str = "restore --latest --allow-empty --bump-revision=1000000000 --mark-compacted";
+
+/// Runs the operator's init container, and starts the member. Returns the report too.
+async fn bootstrap(fixture: &Fixture) -> (Cluster, Value) {
+    let mut cluster = unstarted();
+    // The token gives each cluster its own ID, even if a port is reused.
+    let flags = target_flags(&cluster).replace("=restored", &format!("={}", cluster.dir().display()));
+    let report = fixture.succeeds(&format!("{BOOTSTRAP} {flags}")).await;
+    cluster.launch_all().await.unwrap();
+    (cluster, report)
+}
+
+/// Records the writes with a recorder that is then killed. Returns the last revision.
+async fn record(fixture: &Fixture, cluster: &Cluster, words: &str) -> i64 {
+    let mut client = cluster.client().await.unwrap();
+    let _recorder = fixture.record(&format!("{} --interval-ms=100", endpoints(cluster))).await;
+    let id = client.status().await.unwrap().header().unwrap().cluster_id();
+    let mut revision = 0;
+    // Each write gets its own chunk.
+    for word in words.split(' ') {
+        revision = write(&mut client, word).await;
+        fixture.wait_for_verify(&format!("--cluster-id={id:x} --at-revision={revision}")).await;
+    }
+    revision
+}
+
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let read = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => BTreeMap::from([(path.clone(), std::fs::read(path).unwrap())]),
+    };
+    std::fs::read_dir(dir).unwrap().flat_map(|entry| read(entry.unwrap().path())).collect()
+}
+
+#[tokio::test]
+async fn same_command_starts_empty_and_then_survives_three_disasters() {
+    let fixture = Fixture::new();
+    let mut written = Vec::new();
+    for number in 0..4 {
+        let (cluster, report) = bootstrap(&fixture).await;
+        assert_eq!(report == json!({"empty": true}), number == 0, "{report}");
+        assert_eq!(contents(&mut cluster.client().await.unwrap()).await, written.join(" "));
+        fixture.succeeds(&format!("take --keep-last=1 {}", endpoints(&cluster))).await;
+        // The third cluster has no recorder.
+        if number != 2 {
+            written.push(format!("key{number}=value"));
+            record(&fixture, &cluster, written.last().unwrap()).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn empty_result_creates_nothing_and_rerun_needs_no_store() {
+    let (fixture, mut cluster) = (Fixture::new(), unstarted());
+    let (restore, data_dir) =
+        (format!("{BOOTSTRAP} {}", target_flags(&cluster)), cluster.member(0).data_dir().to_owned());
+    fixture.succeeds(&format!("{restore} --report=@/report")).await;
+    assert_eq!(std::fs::read_to_string(fixture.path("report")).unwrap(), r#"{"empty":true}"#);
+    assert!(!data_dir.exists());
+    for other in [restore.replace("--allow-empty", ""), format!("{restore} --cluster-id=a"), "verify --latest".into()] {
+        fixture.fails(&other, "BackupMissing").await;
+    }
+    std::fs::remove_dir(fixture.path("store")).unwrap();
+    fixture.fails(&restore, "StoreMissing").await;
+    assert!(fixture.succeeds(&format!("{restore} --member-state=existing")).await["untouched"].is_string());
+    assert!(!data_dir.exists());
+    cluster.launch_all().await.unwrap();
+    assert!(fixture.succeeds(&restore).await["untouched"].is_string());
+}
+
+#[tokio::test]
+async fn clone_harms_nothing_of_live_original_and_makes_latest_ambiguous() {
+    let (fixture, original) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    let mut id = Value::Null;
+    for word in ["a=1", "b=1"] {
+        id = fixture.succeeds(&format!("take {}", endpoints(&original))).await["backup"]["clusterId"].take();
+        record(&fixture, &original, word).await;
+    }
+    let before = files(&fixture.path("store"));
+    let (clone, _) = bootstrap(&fixture).await;
+    for word in ["clone=1", "clone=2"] {
+        fixture.succeeds(&format!("take --keep-last=1 --keep-for=1s {}", endpoints(&clone))).await;
+        record(&fixture, &clone, word).await;
+    }
+    let after = files(&fixture.path("store"));
+    assert!(before.iter().all(|(path, bytes)| after.get(path) == Some(bytes)));
+    record(&fixture, &original, "c=1").await;
+    fixture.succeeds(&format!("take --keep-last=1 {}", endpoints(&clone))).await;
+
+    let (mut target, id) = (unstarted(), id.as_str().unwrap());
+    let restore = format!("{BOOTSTRAP} {}", target_flags(&target));
+    assert!(fixture.fails(&restore, "BackupAmbiguous").await.contains(id));
+    fixture.succeeds(&format!("{restore} --cluster-id={id}")).await;
+    target.launch_all().await.unwrap();
+    assert_eq!(contents(&mut target.client().await.unwrap()).await, "a=1 b=1 c=1");
+}
+
+#[tokio::test]
+async fn recorded_changes_are_never_left_out_silently() {
+    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let warning = async || {
+        let report = fixture.succeeds(&format!("restore {}", target_flags(&unstarted()))).await;
+        report["restored"]["warning"].as_str().unwrap_or_default().to_owned()
+    };
+    assert_eq!(warning().await, "");
+    let last = record(&fixture, &cluster, "a=1 b=1 c=1").await;
+    let recorded = fixture.succeeds("list").await["recorded"][0].take();
+    assert!(recorded["revision"] == last && recorded["time"].is_string(), "{recorded}");
+    assert_eq!(fixture.succeeds("verify --latest").await["reached"], last);
+    let text = warning().await;
+    assert!(text.contains("3 revisions, up to 2") && text.contains("select.latest"), "{text}");
+
+    let target = unstarted();
+    let restore = format!("{BOOTSTRAP} {}", target_flags(&target));
+    let with_peer = restore.replace("--initial-cluster=", "--initial-cluster=peer=http://127.0.0.1:1,");
+    assert!(fixture.fails(&with_peer, "InvalidArguments").await.contains("verify --latest"));
+    let is_second = |path: &PathBuf| path.to_str().unwrap().contains(&format!("/{:019}-{:019}-", last - 2, last - 1));
+    let second = files(&fixture.path("store")).into_keys().find(is_second).unwrap();
+    std::fs::write(&second, "damaged").unwrap();
+    assert!(fixture.fails(&restore, "BackupDamaged").await.contains("--at-revision"));
+    std::fs::remove_file(&second).unwrap();
+    assert!(fixture.fails(&restore, "ChangesMissing").await.contains("--at-revision"));
+    assert!(!target.members()[0].data_dir().join("member").exists());
+}

@@ -1,0 +1,66 @@
+//! `quorate-backup list`
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use object_store::ObjectStore;
+use serde_json::{Value, json};
+
+use super::flags::StoreAccess;
+use crate::catalogue;
+use crate::changes::{HistoryId, Survey};
+use crate::codec::DecryptionKeys;
+use crate::report::Failure;
+
+/// Maximum number of clusters in the result, which must fit in 4 KiB. Each takes up to 150 bytes.
+const RECORDED_MAX: usize = 20;
+
+pub async fn run(access: &StoreAccess) -> Result<Value, Failure> {
+    let store = access.open()?;
+    let listed = catalogue::list(&*store, None).await?;
+    let mut report = json!({"catalogue": listed.summary()});
+    // The credentials may cover only the backups, and the key is optional here.
+    let recorded = recorded(&store, &access.keys().unwrap_or_default()).await.unwrap_or_else(|failure| {
+        tracing::warn!(error = failure.message, "can't list the recorded changes");
+        report["warning"] = json!("the recorded changes can't be listed; the log says why");
+        BTreeMap::new()
+    });
+    let mut out = std::io::stdout().lock();
+    for entry in &listed.entries {
+        let mut line = json!(entry.manifest.report());
+        line["storedBytes"] = json!(entry.stored_bytes);
+        if let Some((time, revision)) = recorded.get(&HistoryId::of(&entry.manifest)) {
+            line["recordedTo"] = json!({"revision": revision, "time": time});
+        }
+        // Writing fails if the reader has closed the pipe.
+        if writeln!(out, "{line}").is_err() {
+            break;
+        }
+    }
+    let mut newest_first: Vec<_> = recorded.into_iter().collect();
+    newest_first.sort_by_key(|(_, end)| std::cmp::Reverse(*end));
+    let clusters = newest_first.into_iter().take(RECORDED_MAX).map(|(history, (time, revision))| {
+        let mut cluster = json!({"clusterId": history.cluster_id, "revision": revision, "time": time});
+        if let Some(branch) = history.branch {
+            cluster["branch"] = json!(branch);
+        }
+        cluster
+    });
+    report["recorded"] = clusters.collect();
+    Ok(report)
+}
+
+/// Returns the last time and revision of each change log.
+async fn recorded(
+    store: &Arc<dyn ObjectStore>,
+    keys: &DecryptionKeys,
+) -> Result<BTreeMap<HistoryId, (Timestamp, i64)>, Failure> {
+    let mut ends = BTreeMap::new();
+    for (history, log) in Survey::list(&**store, None).await?.logs {
+        let (_, time) = log.last.times(&history.chunk_store(store, keys)).await?;
+        ends.insert(history, (time, log.revision()));
+    }
+    Ok(ends)
+}
