@@ -18,6 +18,8 @@ pub enum Reason {
     StoreMissing,
     /// The credentials are wrong, or don't allow the request.
     StoreDenied,
+    /// The endpoint, region, CA or an option is wrong. Another attempt fails too.
+    StoreMisconfigured,
     /// No member is reachable or able to serve the data.
     ClusterUnavailable,
     /// The members deny access.

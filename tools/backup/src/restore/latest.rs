@@ -125,7 +125,7 @@ async fn check_is_store(store: &dyn ObjectStore) -> Result<(), Failure> {
         Err(error) if error.reason() != Reason::BackupDamaged => Err(error.into()),
         Ok(_) | Err(_) => {
             let message = "the store lists no backup, but returns one that doesn't exist: correct its endpoint";
-            Err(Failure { error: Reason::InvalidArguments, message: message.to_owned() })
+            Err(Failure { error: Reason::StoreMisconfigured, message: message.to_owned() })
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::fmt;
 
+use super::diagnosis::diagnose;
+
 /// Gives an `object_store` error a concise message. The crate's own messages repeat their causes and include whole
 /// response bodies.
 #[derive(Debug)]
@@ -36,20 +38,13 @@ impl fmt::Display for ClientError {
         let (status, body) =
             message.split_once("<?xml").or_else(|| message.split_once("<Error>")).unwrap_or((message, ""));
         write!(f, "{}", one_line(status.trim_end_matches([' ', ':'])))?;
-        let code = xml_element(body, "Code");
-        if let Some(code) = code {
+        if let Some(code) = xml_element(body, "Code") {
             write!(f, ", {}", one_line(code))?;
         }
         if let Some(message) = xml_element(body, "Message") {
             write!(f, ": {}", one_line(message.trim_end_matches('.')))?;
         }
-        match code {
-            Some("NoSuchBucket") => f.write_str(" (create the bucket, or correct its name)"),
-            Some("InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken") => {
-                f.write_str(" (correct the credentials)")
-            }
-            Some(_) | None => Ok(()),
-        }
+        diagnose(&self.0).1.map_or(Ok(()), |advice| write!(f, " ({advice})"))
     }
 }
 

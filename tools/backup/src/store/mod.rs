@@ -1,8 +1,8 @@
 //! Object store access: S3, Google Cloud Storage, Azure Blob Storage or a local directory, selected by URL.
 
 mod cause;
+mod diagnosis;
 
-use std::convert::identity;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use quorate_format::short_error_chain;
 use crate::report::Reason;
 
 pub use cause::ClientError;
+pub use diagnosis::reason;
 
 /// Timeout for a single attempt of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,6 +61,8 @@ fn parse_option(text: &str) -> Result<(String, String), String> {
 pub enum Error {
     #[error("invalid --store {url}: {why}")]
     Url { url: String, why: String },
+    #[error("the store's {name} is invalid: {why}")]
+    Setting { name: &'static str, why: &'static str },
     #[error("--store-ca-file: {} can't be used", path.display())]
     CaFile { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("{url} can't be used")]
@@ -94,6 +97,7 @@ impl Error {
             Self::Url { .. } | Self::CaFile { .. } | Self::Options { .. } | Self::NoConditionalPut { .. } => {
                 Reason::InvalidArguments
             }
+            Self::Setting { .. } => Reason::StoreMisconfigured,
             Self::Retained { .. } => Reason::StoreDenied,
             Self::TooLarge { .. } => Reason::BackupDamaged,
             Self::Missing(_) => Reason::StoreMissing,
@@ -102,35 +106,6 @@ impl Error {
         }
     }
 }
-
-/// Maps an `object_store` error to the failure reason in the report.
-pub fn reason(error: &object_store::Error) -> Reason {
-    use object_store::Error as Client;
-    let message = short_error_chain(error);
-    let contains_any = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
-    match error {
-        Client::AlreadyExists { .. } => Reason::BackupExists,
-        Client::PermissionDenied { .. } | Client::Unauthenticated { .. } => Reason::StoreDenied,
-        // Some services return 404 instead of 403 to callers without access.
-        _ if contains_any(ACCESS_DENIED_MARKERS) => Reason::StoreDenied,
-        _ if contains_any(&["NoSuchBucket", "ContainerNotFound", "The specified bucket does not exist"]) => {
-            Reason::StoreMissing
-        }
-        Client::NotFound { .. } => Reason::BackupMissing,
-        _ if contains_any(&["No space left on device", "StorageFull", "QuotaExceeded"]) => Reason::NoSpace,
-        _ if contains_any(&["URL scheme is not allowed"]) => Reason::InvalidArguments,
-        _ => Reason::StoreUnavailable,
-    }
-}
-
-const ACCESS_DENIED_MARKERS: &[&str] = &[
-    "AccessDenied",
-    "InvalidAccessKeyId",
-    "XAdminUserNotFound",
-    "SignatureDoesNotMatch",
-    "403 Forbidden",
-    "ExpiredToken",
-];
 
 /// What to do if the directory of a `file://` store doesn't exist. Buckets are never created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,20 +146,21 @@ pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn
                     key.parse().map_err(|_| bad(format!("--store-option {key} is unknown for this kind of store")))?;
                 builder = builder.with_config(known, value);
             }
-            Arc::new($finish(builder).build().map_err(to_error)?) as Arc<dyn ObjectStore>
+            let finished: Result<_, Error> = $finish(builder);
+            Arc::new(finished?.build().map_err(to_error)?) as Arc<dyn ObjectStore>
         }};
     }
     let store = match scheme {
         ObjectStoreScheme::AmazonS3 => {
             let bucket = parsed.host_str().unwrap_or_default();
-            let finish = |builder| with_upload_checksum(with_partition_endpoints(builder, bucket));
+            let finish = |builder| check_s3(with_upload_checksum(with_partition_endpoints(builder, bucket)));
             configured!(AmazonS3Builder, AmazonS3ConfigKey, "AWS_", finish)
         }
         ObjectStoreScheme::GoogleCloudStorage => {
-            configured!(GoogleCloudStorageBuilder, GoogleConfigKey, "GOOGLE_", identity)
+            configured!(GoogleCloudStorageBuilder, GoogleConfigKey, "GOOGLE_", Ok)
         }
         ObjectStoreScheme::MicrosoftAzure => {
-            configured!(MicrosoftAzureBuilder, AzureConfigKey, "AZURE_", trim_login_host)
+            configured!(MicrosoftAzureBuilder, AzureConfigKey, "AZURE_", |builder| Ok(trim_login_host(builder)))
         }
         ObjectStoreScheme::Local => return open_local(url, &parsed, if_missing),
         _ => return Err(bad("begin it with s3://, gs://, az:// or file:///".to_owned())),
@@ -198,6 +174,32 @@ fn variables(prefix: &str) -> impl Iterator<Item = (String, String)> {
         let name = name.to_str().filter(|name| name.starts_with(prefix))?;
         Some((name.to_ascii_lowercase(), value.into_string().ok()?))
     })
+}
+
+/// Rejects settings with which the client would panic when it signs a request. A Secret that was created from a file
+/// often ends with a line break.
+fn check_s3(builder: AmazonS3Builder) -> Result<AmazonS3Builder, Error> {
+    use AmazonS3ConfigKey::{AccessKeyId, Endpoint, Region, S3Endpoint, Token};
+    let endpoint = builder.get_config_value(&S3Endpoint).or_else(|| builder.get_config_value(&Endpoint));
+    let is_url = |text: &str| {
+        let is_http = url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+        is_http && text.parse::<axum::http::Uri>().is_ok()
+    };
+    let region = builder.get_config_value(&Region).unwrap_or_default();
+    // Without an endpoint, the region becomes part of the host name.
+    if endpoint.is_none() && !is_url(&format!("https://s3.{region}.test")) {
+        return Err(Error::Setting { name: "region", why: "use a name such as eu-central-1, without spaces" });
+    }
+    if endpoint.is_some_and(|endpoint| !is_url(&endpoint)) {
+        return Err(Error::Setting { name: "endpoint", why: "use a URL such as https://HOST:PORT, without spaces" });
+    }
+    for (name, key) in [("access key ID", AccessKeyId), ("session token", Token), ("region", Region)] {
+        if builder.get_config_value(&key).is_some_and(|value| value.contains(|letter: char| letter.is_ascii_control()))
+        {
+            return Err(Error::Setting { name, why: "remove the line break or control character" });
+        }
+    }
+    Ok(builder)
 }
 
 /// Enables upload checksums on AWS, which requires them for buckets with default Object Lock retention. Other
@@ -396,6 +398,20 @@ mod tests {
     }
 
     #[test]
+    fn s3_settings_that_cannot_be_sent_are_rejected() {
+        for option in [
+            ("aws_endpoint", "s3.test:9000"),
+            ("aws_endpoint", "https://s3.test "),
+            ("aws_access_key_id", "key\n"),
+            ("aws_session_token", "token\n"),
+            ("aws_region", "eu-central-1\n"),
+        ] {
+            let error = open(&arguments("s3://bucket/x", &[option]), IfMissing::Fail).map(drop).unwrap_err();
+            assert_eq!(error.reason(), Reason::StoreMisconfigured, "{option:?}");
+        }
+    }
+
+    #[test]
     fn upload_checksum_is_default_only_on_aws() {
         let algorithm = |options: &[(AmazonS3ConfigKey, &str)]| {
             let new = AmazonS3Builder::new();
@@ -454,19 +470,8 @@ mod tests {
     }
 
     #[test]
-    fn store_errors_map_to_failure_reasons() {
+    fn missing_conditional_put_and_object_lock_are_recognized() {
         let generic = |pattern: &str| object_store::Error::Generic { store: "S3", source: pattern.to_owned().into() };
-        for (pattern, expected) in [
-            ("404 Not Found: <Error><Code>NoSuchBucket</Code></Error>", Reason::StoreMissing),
-            ("403 Forbidden: <Code>InvalidAccessKeyId</Code>", Reason::StoreDenied),
-            ("404 Not Found: <Code>XAdminUserNotFound</Code>", Reason::StoreDenied),
-            ("URL scheme is not allowed", Reason::InvalidArguments),
-            ("503 Service Unavailable", Reason::StoreUnavailable),
-            ("error sending request", Reason::StoreUnavailable),
-            ("Unable to copy data to file: No space left on device (os error 28)", Reason::NoSpace),
-        ] {
-            assert_eq!(reason(&generic(pattern)), expected, "{pattern}");
-        }
         assert!(lacks_conditional_put(&generic("501 Not Implemented: <Code>NotImplemented</Code>")));
         assert!(is_retained(&generic("Access Denied because object protected by object lock. (code: AccessDenied)")));
         assert!(is_retained(&generic("Object 'x' is subject to bucket's retention policy")));
