@@ -51,7 +51,7 @@ platformAssignsIds: auto
 crds:
   # Installs and upgrades the CRDs with the chart.
   install: true
-  # Keeps the CRDs on uninstall. Deleting them deletes all clusters.
+  # Keeps Helm, Argo CD and Flux from deleting the CRDs. Deleting them deletes all clusters.
   keep: true
 
 serviceAccount:
@@ -60,9 +60,12 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# Creates the RBAC roles and bindings. If false, you must create them yourself.
 rbac:
+  # Creates the operator's roles and bindings. If false, you must create them yourself.
   create: true
+  # Adds the operator's resources to Kubernetes' roles view, edit and admin, with two ClusterRoles. `auto` does so if
+  # `create` is true and watchNamespace is empty.
+  aggregate: auto
 
 resources:
   requests:

@@ -41,7 +41,8 @@ fn render(paths: &Paths) -> Result<Vec<Value>, Failure> {
     tools::build(paths, &["helm"])?;
     let options = ["--kube-version=1.36", "--api-versions=security.openshift.io/v1", "--set=crds.install=false"];
     let mut helm = run::command(paths, paths.tools().join("helm"), &["template", PACKAGE, "charts/quorate-operator"]);
-    helm.args(options);
+    // OLM creates the aggregated roles itself, for each CRD of the bundle.
+    helm.args(options).arg("--set=rbac.aggregate=false");
     parse(&run::output(helm)?)
 }
 
