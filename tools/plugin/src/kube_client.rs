@@ -17,8 +17,9 @@ use serde_json::Value;
 use crate::Error;
 use crate::arguments::KubeFlags;
 
-/// The plugin's name in `managedFields`.
-const FIELD_MANAGER: &str = "kubectl-quorate";
+/// The plugin's name in `managedFields`. Flux undoes the changes of every manager whose name begins with `kubectl`.
+/// Earlier releases wrote as `kubectl-quorate`. A merge patch takes a field from that manager without a conflict.
+const FIELD_MANAGER: &str = "quorate-plugin";
 
 /// A Kubernetes client bound to one namespace.
 #[derive(Clone)]
@@ -185,7 +186,7 @@ mod tests {
         };
         let send = async { (access.create(&backup).await, access.patch("a", json!({})).await) };
         let ((created, patched), lines) = tokio::join!(send, serve);
-        assert!(lines.iter().all(|line| line.contains("fieldManager=kubectl-quorate")), "{lines:?}");
+        assert!(lines.iter().all(|line| line.contains("fieldManager=quorate-plugin")), "{lines:?}");
         assert!(matches!(created, Err(Error::Forbidden { verb: "create", .. })), "{created:?}");
         assert!(matches!(patched, Err(Error::Forbidden { verb: "patch", .. })), "{patched:?}");
     }
