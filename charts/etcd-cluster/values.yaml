@@ -7,6 +7,11 @@ spec:
   storage:
     size: 8Gi
 
+# Spec of an EtcdBackupSchedule for this cluster, without clusterName. If unset, the chart creates none.
+# backupSchedule:
+#   schedule: "0 3 * * *"
+#   store: {s3: {bucket: etcd-backups, credentialsSecret: s3}}
+
 # Restricts ingress to the members. If disabled, any pod in the Kubernetes cluster can connect.
 networkPolicy:
   enabled: false

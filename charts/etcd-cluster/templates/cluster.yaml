@@ -8,7 +8,7 @@
 apiVersion: quorate.io/v1alpha1
 kind: EtcdCluster
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ toYaml $name }}
+  namespace: {{ toYaml .Release.Namespace }}
   labels: {{- include "cluster.labels" . | nindent 4 }}
 spec: {{- toYaml (.Values.spec | default dict) | nindent 2 }}

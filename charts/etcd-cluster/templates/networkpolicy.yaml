@@ -3,8 +3,8 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "cluster.name" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "cluster.name" . | toYaml }}
+  namespace: {{ toYaml .Release.Namespace }}
   labels: {{- include "cluster.labels" . | nindent 4 }}
 spec:
   podSelector:
@@ -18,7 +18,7 @@ spec:
       ports:
         - {port: 2379, protocol: TCP}
         - {port: 2380, protocol: TCP}
-    # Clients, the operator, and the pods that it creates for backups and migrations.
+    # Clients, the operator, and the pods that it creates for backups, recording and migrations.
     - from:
         {{- with .Values.networkPolicy.clientLabels }}
         - podSelector:
@@ -27,7 +27,7 @@ spec:
         - podSelector:
             matchLabels: {app.kubernetes.io/managed-by: quorate-operator, app.kubernetes.io/name: quorate-backup}
         - namespaceSelector:
-            matchLabels: {kubernetes.io/metadata.name: {{ .Values.networkPolicy.operatorNamespace }}}
+            matchLabels: {kubernetes.io/metadata.name: {{ toYaml .Values.networkPolicy.operatorNamespace }}}
           podSelector:
             matchLabels: {app.kubernetes.io/name: quorate-operator}
         {{- with .Values.networkPolicy.clients }}
@@ -38,7 +38,7 @@ spec:
     # The operator probes the peer port to check which CAs a member trusts.
     - from:
         - namespaceSelector:
-            matchLabels: {kubernetes.io/metadata.name: {{ .Values.networkPolicy.operatorNamespace }}}
+            matchLabels: {kubernetes.io/metadata.name: {{ toYaml .Values.networkPolicy.operatorNamespace }}}
           podSelector:
             matchLabels: {app.kubernetes.io/name: quorate-operator}
       ports:

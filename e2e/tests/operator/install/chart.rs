@@ -12,19 +12,19 @@ use serde_json::{Value, json};
 use crate::install::quickstart;
 use crate::support::etcdctl::etcdctl;
 
-fn chart(name: &str) -> String {
+pub(super) fn chart(name: &str) -> String {
     binaries::repository().join("charts").join(name).display().to_string()
 }
 
 /// Runs helm without a Kubernetes cluster. Returns its output, or its error message if it fails.
-fn helm(arguments: &[&str]) -> Result<String, String> {
+pub(super) fn helm(arguments: &[&str]) -> Result<String, String> {
     let home = tempfile::tempdir().unwrap();
     let output = Command::new(tool("helm").unwrap()).args(arguments).env("HOME", home.path()).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr) + &text(&output.stdout)) }
 }
 
-fn template(name: &str, values: &[&str]) -> Result<String, String> {
+pub(super) fn template(name: &str, values: &[&str]) -> Result<String, String> {
     let chart = chart(name);
     let mut arguments = vec!["template", "release", &chart, "--kube-version", "1.36", "--namespace", "here"];
     arguments.extend(values.iter().flat_map(|value| ["--set", value]));
@@ -33,7 +33,7 @@ fn template(name: &str, values: &[&str]) -> Result<String, String> {
 
 #[test]
 fn charts_pass_helm_lint() {
-    for name in ["quorate-operator", "etcd-cluster"] {
+    for name in ["quorate-operator", "etcd-cluster", "etcd"] {
         helm(&["lint", "--strict", &chart(name)]).unwrap();
     }
 }
@@ -107,6 +107,9 @@ fn operator_chart_omits_disabled_parts() {
     for (value, gone) in [
         ("crds.install=false", "kind: CustomResourceDefinition"),
         ("crds.keep=false", "helm.sh/resource-policy: keep"),
+        ("crds.keep=false", "argocd.argoproj.io/sync-options: Prune=false"),
+        ("crds.keep=false", "kustomize.toolkit.fluxcd.io/prune: disabled"),
+        ("rbac.aggregate=false", "aggregate-to-"),
         ("rbac.create=false", "kind: ClusterRole"),
         ("serviceAccount.create=false", "kind: ServiceAccount\nmetadata"),
         ("podDisruptionBudget.enabled=false", "kind: PodDisruptionBudget"),
@@ -127,10 +130,43 @@ fn operator_chart_omits_disabled_parts() {
 }
 
 #[test]
+fn user_roles_cover_every_crd_and_write_neither_status_nor_members() {
+    // `--reuse-values` lacks the value. An installation for one namespace must ask for the roles.
+    for values in ["rbac.aggregate=null", "rbac.aggregate=true,watchNamespace=team"] {
+        let rendered = template("quorate-operator", &[values]).unwrap();
+        let role = |name: &str| rendered.split("---\n").find(|object| object.contains(name)).unwrap();
+        let (view, edit) = (role("name: release-quorate-operator-view"), role("name: release-quorate-operator-edit"));
+        for file in crd_files() {
+            let plural = file.trim_end_matches(".yaml");
+            assert!(view.contains(plural), "{plural}: {view}");
+            assert_eq!(edit.contains(plural), plural != "etcdmembers", "{plural}: {edit}");
+        }
+        let mut verbs = view.lines().filter_map(|line| line.trim().strip_prefix("verbs: "));
+        assert!(verbs.all(|verbs| ["[get]", "[get, list, watch]"].contains(&verbs)), "{view}");
+        assert!(!edit.contains("/status") && !edit.contains('*') && !edit.contains("aggregate-to-view"), "{edit}");
+    }
+}
+
+#[test]
+fn cluster_chart_renders_documented_schedule_under_cluster_name() {
+    let page = std::fs::read_to_string(binaries::repository().join("docs/operator/cluster-chart.md")).unwrap();
+    let example = page.split_once("# protected.yaml\n").unwrap().1.split("```").next().unwrap();
+    let values = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&values, example).unwrap();
+    let (chart, values) = (chart("etcd-cluster"), format!("--values={}", values.path().display()));
+    let rendered = helm(&["template", "release", &chart, "--kube-version=1.36", "--set=name=db", &values]).unwrap();
+    let schedule = rendered.split_once("kind: EtcdBackupSchedule\nmetadata:\n  name: db\n").unwrap().1;
+    assert!(schedule.contains("clusterName: db\n") && schedule.contains("recorder: {}"), "{schedule}");
+    assert_eq!(rendered.matches("bucket: etcd-backups").count(), 2, "{rendered}");
+    assert!(!template("etcd-cluster", &[]).unwrap().contains("EtcdBackupSchedule"));
+}
+
+#[test]
 fn cluster_chart_renders_each_value() {
     let default = template("etcd-cluster", &[]).unwrap();
     for (value, effect) in [
         ("name=other", "name: other"),
+        ("name=no", "name: \"no\""),
         ("spec.replicas=5", "replicas: 5"),
         ("spec.etcd.snapshotCount=7", "snapshotCount: 7"),
         ("networkPolicy.enabled=true", "quorate.io/client: \"true\""),
@@ -169,6 +205,8 @@ fn schema_errors_name_invalid_value() {
         ("etcd-cluster", "networkPolicy.clients[0].podSelector.matchLabel.app=a", "matchLabel"),
         ("etcd-cluster", "networkPolicy.clients[0].ipBlock.cird=10.0.0.0/8", "cird"),
         ("etcd-cluster", "replicas=3", "replicas"),
+        ("etcd-cluster", "backupSchedule.clusterName=other", "clusterName"),
+        ("etcd-cluster", "backupSchedule.retention.keepLats=3", "keepLats"),
     ] {
         let refusal = template(name, &[value]).expect_err(value);
         assert!(refusal.contains(field), "{value}: {refusal}");
@@ -365,6 +403,7 @@ async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     check_upgrade_updates_crd(&env).await;
     assert_eq!(env.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
     check_least_privilege(&env).await;
+    check_user_roles(&env).await;
     env.assert_no_rbac_errors().await;
     check_uninstall_keeps_only_pvcs_and_crds(&env).await;
 
@@ -440,6 +479,26 @@ async fn check_least_privilege(env: &HelmEnv) {
         (false, ["get", "leases", "--namespace=prod"]),
     ] {
         assert_eq!(env.can_i(account, &arguments).await, can_i, "{arguments:?}");
+    }
+}
+
+async fn check_user_roles(env: &HelmEnv) {
+    for (role, writes) in [("view", false), ("edit", true), ("admin", true)] {
+        let account = format!("prod:{role}");
+        let (granted, subject) = (format!("--clusterrole={role}"), format!("--serviceaccount={account}"));
+        env.kubectl(&["create", "rolebinding", role, &granted, &subject, "--namespace=prod"]).await;
+        for (can_i, request) in [
+            (true, "list etcdmembers"),
+            (writes, "create etcdclusters"),
+            (writes, "create etcdusers"),
+            (writes, "patch etcdclusters --subresource=scale"),
+            (false, "patch etcdclusters --subresource=status"),
+            (false, "patch etcdmembers"),
+        ] {
+            let arguments: Vec<&str> = request.split(' ').chain(["--namespace=prod"]).collect();
+            assert_eq!(env.can_i(&account, &arguments).await, can_i, "{role}: {request}");
+        }
+        env.kubectl(&["get", "all", "--namespace=prod", &format!("--as=system:serviceaccount:{account}")]).await;
     }
 }
 
@@ -520,12 +579,15 @@ async fn check_deleted_pvc_runbook(env: &HelmEnv, team: &str) {
     assert_eq!(env.etcdctl("small", team, &["get", "greeting"]).await, "greeting\nhello\n");
 }
 
+fn crd_files() -> Vec<String> {
+    let files = std::fs::read_dir(binaries::repository().join("crds")).unwrap();
+    files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+}
+
 #[test]
 fn chart_crds_match_generated_crds() {
     let dir = binaries::repository();
-    for file in
-        ["etcdclusters.yaml", "etcdmembers.yaml", "etcdbackups.yaml", "etcdbackupschedules.yaml", "etcdrestores.yaml"]
-    {
+    for file in &crd_files() {
         let read = |dir: &Path| std::fs::read_to_string(dir.join(file)).unwrap();
         let same = read(&dir.join("crds")) == read(&dir.join("charts/quorate-operator/files/crds"));
         assert!(same, "{file} in the chart is not the one in crds/; `make fix` writes both");
