@@ -22,6 +22,7 @@ commonAnnotations: {}
 # Additional objects of the release.
 extraDeploy: []
 
+# The default image isn't published. Push it to your own registry: see docs/operator/install.md#images.
 image:
   registry: ghcr.io
   repository: quorate/quorate
@@ -42,6 +43,77 @@ recovery:
   ordinal: ""
   # Any new name, such as the date. The pod acts on each name only once.
   id: ""
+
+# Scheduled backups, and the restore of one. docs/operate/etcd-chart.md has the steps. Nothing restores by itself.
+disasterRecovery:
+  enabled: false
+  # quorate-backup is in the operator's image. Defaults to `image`, with -operator after the repository, and with the
+  # tag of the release that this chart belongs to.
+  image:
+    registry: ""
+    repository: ""
+    tag: ""
+    digest: ""
+    pullPolicy: ""
+  cronjob:
+    schedule: "*/30 * * * *"
+    timeZone: ""
+    # Number of backups to keep.
+    snapshotHistoryLimit: 1
+    # Also keeps all backups that are younger than this, such as 7d.
+    keepFor: ""
+    # Number of successful Jobs to keep.
+    historyLimit: 1
+    # Timeout of a backup, including its retries.
+    activeDeadlineSeconds: 3600
+    # Where the PVC is mounted.
+    snapshotsDir: /snapshots
+    # Defaults to the members' account. Use another for workload identity at the store.
+    serviceAccountName: ""
+    # Their fields override those of the members.
+    podSecurityContext: {}
+    containerSecurityContext: {}
+    resources: {}
+    affinity: {}
+    nodeSelector: {}
+    tolerations: []
+    priorityClassName: ""
+    podLabels: {}
+    podAnnotations: {}
+    extraEnvVars: []
+    extraVolumes: []
+    extraVolumeMounts: []
+  # Holds the backups unless store.url is set. It outlives the release.
+  pvc:
+    existingClaim: ""
+    subPath: ""
+    size: 2Gi
+    # A PVC that exists keeps its class and access modes. "-" disables dynamic provisioning.
+    storageClassName: ""
+    accessModes: [ReadWriteOnce]
+  store:
+    # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
+    url: ""
+    # Values of --store-option, such as aws_region or aws_endpoint.
+    options: {}
+    # Its keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    existingSecret: ""
+    # Secret with ca.crt, the CA of the store's certificate.
+    caSecret: ""
+  encryption:
+    # age public keys. Without them, backups aren't encrypted.
+    recipients: []
+    # Secret with `identity`, an age private key. Only a restore needs it.
+    identitySecret: ""
+  # Applies with auth.client.secureTransport.
+  tls:
+    # A client certificate, under the file names of auth.client. Defaults to auth.client.existingSecret.
+    existingSecret: ""
+    # The CA of the members' certificate, in that Secret. Defaults to auth.client.caFilename, or to ca.crt.
+    caFilename: ""
+  restore:
+    # The backup to restore into a new PVC for pod 0, or `latest`. Needs replicaCount: 0.
+    id: ""
 
 auth:
   rbac:
@@ -89,10 +161,13 @@ autoCompactionMode: ""
 autoCompactionRetention: ""
 # Number of worker threads.
 maxProcs: ""
-# Other flags of the server, as ETCD_* variables: in a list, a ConfigMap or a Secret.
+# Other flags of the server, as ETCD_* variables: in a list, a ConfigMap or a Secret. The list overrides the chart's.
 extraEnvVars: []
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
+# Whether a variable that extraEnvVars overrides gets one entry instead of two, as server-side apply requires. `auto`
+# means true since Helm 4, unless the live StatefulSet has duplicates.
+uniqueEnvVars: auto
 
 persistence:
   enabled: true
@@ -105,6 +180,7 @@ persistence:
   labels: {}
 persistentVolumeClaimRetentionPolicy:
   enabled: false
+  # replicaCount: 0 always retains the PVCs.
   whenScaled: Retain
   whenDeleted: Retain
 # Runs chown as root in an init container, for PVs that ignore fsGroup.
@@ -157,7 +233,7 @@ networkPolicy:
 
 metrics:
   enabled: false
-  # Scrapes containerPorts.metrics instead of the client port.
+  # Scrapes containerPorts.metrics instead of the client port. Implied if networkPolicy.allowExternal is false.
   useSeparateEndpoint: false
   podAnnotations:
     prometheus.io/scrape: "true"

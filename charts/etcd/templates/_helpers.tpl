@@ -66,8 +66,20 @@ http{{ if .Values.auth.client.secureTransport }}s{{ end }}
 http{{ if .Values.auth.peer.secureTransport }}s{{ end }}
 {{- end -}}
 
+{{/* Not empty if opening the client port to scrapers would defeat the NetworkPolicy, so they must use the other port. */}}
+{{- define "etcd.scrapesAroundPolicy" -}}
+{{- with .Values -}}
+{{- if and .metrics.enabled (not .metrics.useSeparateEndpoint) .networkPolicy.enabled (not .networkPolicy.allowExternal) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "etcd.scrapePort" -}}
-{{- ternary "metrics" "client" .Values.metrics.useSeparateEndpoint -}}
+{{- if or .Values.metrics.useSeparateEndpoint (include "etcd.scrapesAroundPolicy" .) }}metrics{{ else }}client{{ end -}}
+{{- end -}}
+
+{{/* Takes the live StatefulSet. Not empty if this chart has rendered it. */}}
+{{- define "etcd.runsQuorate" -}}
+{{- if has "statefulset" ((first .spec.template.spec.containers).command | default list) }}true{{ end -}}
 {{- end -}}
 
 {{/* A scalar as a string. Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
@@ -82,11 +94,27 @@ http{{ if .Values.auth.peer.secureTransport }}s{{ end }}
 {{- end -}}
 {{- end -}}
 
-{{/* Takes (list $ MAP...). Prints the union of the rendered maps. Earlier ones win. */}}
+{{/* Takes (list $ LIST). Prints the rendered list as JSON. */}}
+{{- define "etcd.list" -}}
+{{- $parsed := print "list:\n" (include "etcd.render" . | indent 2) | fromYaml -}}
+{{- with $parsed.Error }}{{ fail (print "a list in the values isn't valid YAML: " .) }}{{ end -}}
+{{- $parsed.list | default list | toJson -}}
+{{- end -}}
+
+{{/*
+Takes (list $ MAP...) with labels or annotations. Prints the union of the rendered maps, with strings as values, which
+Kubernetes requires. Earlier ones win.
+*/}}
 {{- define "etcd.merge" -}}
 {{- $merged := dict -}}
 {{- range rest . -}}
-{{- $merged = merge $merged (include "etcd.render" (list (first $) .) | fromYaml) -}}
+{{- $map := include "etcd.render" (list (first $) .) | fromYaml -}}
+{{- range $key, $value := $map -}}
+{{- if not (kindIs "invalid" $value) -}}
+{{- $_ := set $map $key (include "etcd.string" $value) -}}
+{{- end -}}
+{{- end -}}
+{{- $merged = merge $merged $map -}}
 {{- end -}}
 {{- toYaml $merged -}}
 {{- end -}}
@@ -95,7 +123,8 @@ http{{ if .Values.auth.peer.secureTransport }}s{{ end }}
 {{- define "etcd.fields" -}}
 {{- range $name, $value := last . }}
 {{- if $value }}
-{{ $name }}: {{- include "etcd.render" (list (first $) $value) | nindent 2 }}
+{{- $template := has $name (list "annotations" "labels" "nodeSelector") | ternary "etcd.merge" "etcd.render" }}
+{{ $name }}: {{- include $template (list (first $) $value) | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- end -}}
@@ -119,4 +148,13 @@ labels: {{- include "etcd.merge" (list $root .labels $root.Values.commonLabels (
 {{- if or .annotations $root.Values.commonAnnotations }}
 annotations: {{- include "etcd.merge" (list $root .annotations $root.Values.commonAnnotations) | nindent 2 }}
 {{- end }}
+{{- end -}}
+
+{{/* The annotations of an object that outlives the release. Helm's doesn't keep Argo CD and Flux from pruning. */}}
+{{- define "etcd.keep" -}}
+{{- $argo := "argocd.argoproj.io/sync-options" -}}
+{{- $common := get (include "etcd.merge" (list . .Values.commonAnnotations) | fromYaml) $argo -}}
+helm.sh/resource-policy: keep
+{{ $argo }}: {{ list $common "Prune=false,Delete=false" | compact | join "," | quote }}
+kustomize.toolkit.fluxcd.io/prune: disabled
 {{- end -}}

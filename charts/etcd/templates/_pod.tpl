@@ -105,3 +105,114 @@ etcd-{{ $side }}-certs: {dir: certs/{{ $side }}, secret: {{ tpl $tls.existingSec
 {{- end }}
 {{- end }}
 {{- end -}}
+
+{{/* The fields that decide where a member runs. */}}
+{{- define "etcd.scheduling" -}}
+{{- $fields := pick .Values "hostAliases" "nodeSelector" "priorityClassName" "runtimeClassName" "schedulerName" "tolerations" -}}
+{{- set $fields "affinity" (.Values.affinity | default (include "etcd.affinityPresets" . | fromYaml)) | toYaml -}}
+{{- end -}}
+
+{{/* The image pull Secrets of all pods, as JSON. */}}
+{{- define "etcd.pullSecrets" -}}
+{{- $secrets := list -}}
+{{- range list .Values.global.imagePullSecrets .Values.image.pullSecrets .Values.volumePermissions.image.pullSecrets -}}
+{{- range . -}}
+{{- $secrets = append $secrets (kindIs "map" . | ternary . (dict "name" .)) -}}
+{{- end -}}
+{{- end -}}
+{{- uniq $secrets | toJson -}}
+{{- end -}}
+
+{{- define "etcd.volumePermissions" -}}
+- name: volume-permissions
+  {{- include "etcd.imageFields" (list . .Values.volumePermissions.image) | nindent 2 }}
+  command: [chown, -R, "{{ int .Values.containerSecurityContext.runAsUser }}:{{ int .Values.podSecurityContext.fsGroup }}", /bitnami/etcd]
+  securityContext: {runAsUser: 0, runAsNonRoot: false}
+  resources: {{- toYaml .Values.volumePermissions.resources | nindent 4 }}
+  volumeMounts:
+    - {name: data, mountPath: /bitnami/etcd}
+{{- end -}}
+
+{{- define "etcd.dataClaimSpec" -}}
+{{- with .Values.persistence -}}
+{{- include "etcd.fields" (list $ (pick . "accessModes" "selector")) | trim }}
+resources:
+  requests:
+    storage: {{ quote .size }}
+{{- with coalesce $.Values.global.storageClass .storageClass $.Values.global.defaultStorageClass }}
+storageClassName: {{ eq . "-" | ternary "" . | quote }}
+{{- end }}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a map. Prints its entries that aren't empty as a container's `env`, in JSON. */}}
+{{- define "etcd.variables" -}}
+{{- $variables := list -}}
+{{- range $name, $value := . -}}
+{{- if $value -}}
+{{- $variables = append $variables (dict "name" $name "value" (include "etcd.string" $value)) -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $variables -}}
+{{- end -}}
+
+{{/*
+Takes (list $ STATEFULSET), the live one if any. Not empty if an overridden variable keeps both of its entries.
+Server-side apply, the default since Helm 4, rejects that. But client-side apply deletes both entries if one goes.
+*/}}
+{{- define "etcd.repeatsVariables" -}}
+{{- $unique := toString (first .).Values.uniqueEnvVars -}}
+{{- if eq $unique "false" -}}
+true
+{{- else if ne $unique "true" -}}
+{{- if hasPrefix "v3." (first .).Capabilities.HelmVersion.Version }}true{{ end -}}
+{{- with last . -}}
+{{- range include "etcd.liveVariables" .spec.template.spec | fromJson -}}
+{{- if gt (len .) 1 }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Takes (list $ ENV EXTRA_ENV_VARS MAY_REPEAT). Prints a container's `env`. Without duplicates, the container gets the
+same values as with them: the last entry wins, and a $(NAME) before it refers to the entry that it replaces.
+*/}}
+{{- define "etcd.overrideVariables" -}}
+{{- $mayRepeat := last . -}}
+{{- $all := concat (index . 1) (include "etcd.list" (list (first .) (index . 2)) | fromJsonArray) -}}
+{{- $lastIndex := dict -}}
+{{- range $index, $variable := $all -}}
+{{- $_ := set $lastIndex $variable.name $index -}}
+{{- end -}}
+{{- $replaced := dict -}}
+{{- $moved := list -}}
+{{- range $index, $variable := $all -}}
+  {{- if not (kindIs "invalid" .value) -}}
+    {{- $_ := set . "value" (include "etcd.string" .value) -}}
+    {{- range $name, $value := $replaced -}}
+      {{- $_ := set $variable "value" (replace (printf "$(%s)" $name) $value $variable.value) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if has .name $moved -}}
+  {{- else if or (eq $index (get $lastIndex .name)) $mayRepeat -}}
+    {{- $_ := unset $replaced .name }}
+- {{ toJson . }}
+  {{- else if .valueFrom -}}
+    {{- /* There is no text to put in place of the references, so the last entry moves here. */ -}}
+    {{- $moved = append $moved .name }}
+- {{ index $all (get $lastIndex .name) | toJson }}
+  {{- else -}}
+    {{- $_ := set $replaced .name (.value | default "") -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a live pod spec. Prints the variables of its first container as a JSON map of their entries' lists. */}}
+{{- define "etcd.liveVariables" -}}
+{{- $variables := dict -}}
+{{- range (first .containers).env -}}
+{{- $_ := set $variables .name (append (get $variables .name | default list) (.value | default "")) -}}
+{{- end -}}
+{{- toJson $variables -}}
+{{- end -}}

@@ -27,7 +27,6 @@ recovery.id: must be a new name for this recovery, with 1 to 63 letters, digits,
 {{- range $name, $advice := dict
   "defrag" "run etcdctl defrag --cluster from a CronJob in extraDeploy"
   "diagnosticMode" "use kubectl debug"
-  "disasterRecovery" "schedule quorate-backup"
   "startFromSnapshot" "run etcdutl snapshot restore on the PVC"
 }}
 {{- if (index $values $name).enabled }}
@@ -39,10 +38,13 @@ recovery.id: must be a new name for this recovery, with 1 to 63 letters, digits,
 {{ . }}: not supported; set flags as ETCD_* variables in extraEnvVars
 {{- end }}
 {{- end }}
-{{- range (print "list:\n" (include "etcd.render" (list . $values.extraEnvVars)) | fromYaml).list }}
+{{- range include "etcd.list" (list . $values.extraEnvVars) | fromJsonArray }}
 {{- if regexMatch "^ETCD_(CFG_.*|CONFIG_FILE|DISASTER_RECOVERY|INITIAL_ADVERTISE_PEER_URLS|INITIAL_CLUSTER|LISTEN_METRICS_URLS|ROOT_PASSWORD.*|START_FROM_SNAPSHOT)$" .name }}
 extraEnvVars: {{ .name }} needs Bitnami's scripts or conflicts with the chart's settings; remove it
 {{- end }}
+{{- end }}
+{{- if not (has (toString $values.uniqueEnvVars) (list "auto" "true" "false" "<nil>")) }}
+uniqueEnvVars: must be auto, true or false
 {{- end }}
 {{- range list "customStartupProbe" "customLivenessProbe" "customReadinessProbe" "lifecycleHooks" }}
 {{- if regexMatch "\\b(ba)?sh\\b" (toYaml (get $values .)) }}
@@ -130,7 +132,7 @@ auth.{{ $side }}.enableAuthentication: needs secureTransport with existingSecret
 {{- $obstacle = printf "the Services would drop its pods, which lack the label %s=%s" $key $value -}}
 {{- end -}}
 {{- end -}}
-{{- if and $obstacle (not (has "statefulset" ($container.command | default list))) (or .spec.replicas .status.replicas) -}}
+{{- if and $obstacle (not (include "etcd.runsQuorate" .)) (or .spec.replicas .status.replicas) -}}
 {{- $steps := printf "run `kubectl scale -n %s statefulset/%s --replicas=0`, and wait until its pods are gone" .metadata.namespace .metadata.name -}}
 {{- if ($container.lifecycle).preStop -}}
 {{- $steps = print "upgrade the old chart with removeMemberOnContainerTermination=false, then " $steps -}}
@@ -141,4 +143,89 @@ auth.{{ $side }}.enableAuthentication: needs secureTransport with existingSecret
 {{- fail (printf "%s still runs etcd, and can't be upgraded one pod at a time: %s. Change that, or first %s. See docs/migrate/bitnami.md" .metadata.name $obstacle $steps) -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+
+{{/*
+Takes the chart's context and the live StatefulSet. Fails if the members couldn't reach each other after the upgrade.
+They keep the peer URLs with which they joined, and a rolling update has old and new TLS settings side by side.
+*/}}
+{{- define "etcd.refusePeerChange" -}}
+{{- $root := first . -}}
+{{- $set := last . -}}
+{{- $wanted := include "etcd.environment" $root | fromYaml -}}
+{{- $url := get $wanted "ETCD_INITIAL_ADVERTISE_PEER_URLS" -}}
+{{- $replicas := int $root.Values.replicaCount -}}
+{{- $liveReplicas := max $set.spec.replicas $set.status.replicas -}}
+{{- $autoTls := not (empty (get $wanted "ETCD_PEER_AUTO_TLS")) -}}
+{{- range include "etcd.list" (list $root $root.Values.extraEnvVars) | fromJsonArray -}}
+{{- if eq .name "ETCD_PEER_AUTO_TLS" }}{{ $autoTls = eq (toString .value) "true" }}{{ end -}}
+{{- end -}}
+{{- $check := dict "url" $url "autoTls" $autoTls "isRolling" (and $replicas $liveReplicas) -}}
+{{- $change := include "etcd.peerChange" (set $check "pod" $set.spec.template.spec) -}}
+{{- if and $change (gt (max $replicas $liveReplicas) 1) $set.spec.volumeClaimTemplates -}}
+{{- /* Pod 0 is the last to be updated. If it has the wanted settings, this upgrade undoes a stalled rollout. */ -}}
+{{- $pod := (lookup "v1" "Pod" $set.metadata.namespace (print $set.metadata.name "-0")).spec -}}
+{{- if or (not $pod) (include "etcd.peerChange" (set $check "pod" $pod)) -}}
+{{- fail (printf "auth.peer, containerPorts.peer, clusterDomain: %s. For the steps, see docs/operate/etcd-chart.md" $change) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a dict with the live "pod" spec, the wanted "url" and "autoTls", and "isRolling". Prints what can't change. */}}
+{{- define "etcd.peerChange" -}}
+{{- $live := include "etcd.liveVariables" .pod | fromJson -}}
+{{- $url := get $live "ETCD_INITIAL_ADVERTISE_PEER_URLS" | default (list "") | last -}}
+{{- $hadAutoTls := get $live "ETCD_PEER_AUTO_TLS" | default (list "") | last | eq "true" -}}
+{{- if and (contains "$(MY_POD_NAME)" $url) (ne $url .url) -}}
+the members would keep connecting to {{ $url }}, not to {{ .url }}
+{{- else if and .isRolling (hasPrefix "https:" $url) (ne $hadAutoTls .autoTls) -}}
+a member that verifies certificates would reject those of useAutoTLS during the rollout
+{{- end -}}
+{{- end -}}
+
+{{/*
+Prints one line for each value that has its name from before version 6 of Bitnami's chart, and contradicts the new one.
+The old name has no effect.
+*/}}
+{{- define "etcd.renamedValues" -}}
+{{- $values := .Values -}}
+{{- $set := kindIs "map" $values.statefulset | ternary $values.statefulset dict -}}
+{{- $context := kindIs "map" $values.securityContext | ternary $values.securityContext dict -}}
+{{- $strategy := include "etcd.render" (list . $values.updateStrategy) | fromYaml -}}
+{{- $pairs := list
+  (list "statefulset.replicaCount" $set.replicaCount "replicaCount" $values.replicaCount)
+  (list "statefulset.podManagementPolicy" $set.podManagementPolicy "podManagementPolicy" "Parallel")
+  (list "statefulset.updateStrategy" $set.updateStrategy "updateStrategy.type" $strategy.type)
+  (list "statefulset.rollingUpdatePartition" $set.rollingUpdatePartition "updateStrategy.rollingUpdate.partition" (($strategy.rollingUpdate).partition | default 0))
+  (list "envVarsConfigMap" $values.envVarsConfigMap "extraEnvVarsCM" $values.extraEnvVarsCM)
+  (list "securityContext.enabled" $context.enabled "podSecurityContext.enabled" $values.podSecurityContext.enabled)
+  (list "securityContext.fsGroup" $context.fsGroup "podSecurityContext.fsGroup" $values.podSecurityContext.fsGroup)
+  (list "securityContext.runAsUser" $context.runAsUser "containerSecurityContext.runAsUser" $values.containerSecurityContext.runAsUser) -}}
+{{- range $pairs }}
+{{- $old := include "etcd.string" (index . 1) }}
+{{- if and (not (has (index . 1) (list "" nil))) (ne $old (include "etcd.string" (last .))) }}
+{{ first . }}: has no effect; remove it, or set {{ index . 2 }} to {{ $old }}
+{{- end }}
+{{- end }}
+{{- if $values.configFileConfigMap }}
+configFileConfigMap: has no effect; set flags as ETCD_* variables in extraEnvVars
+{{- end }}
+{{- if and (eq (toString $values.allowNoneAuthentication) "false") (not (include "etcd.hasPassword" .)) }}
+allowNoneAuthentication: has no effect; remove it, or set auth.rbac.create to true
+{{- end }}
+{{- end -}}
+
+{{/* Like etcd.renamedValues, for values that affect neither the data nor the access to it. */}}
+{{- define "etcd.harmlessRenamedValues" -}}
+{{- with .Values }}
+{{- if and (hasKey .pdb "enabled") (ne (toString .pdb.enabled) (toString .pdb.create)) }}
+pdb.enabled: has no effect; use pdb.create
+{{- end }}
+{{- if and .metrics.enabled (dig "serviceMonitor" "enabled" false (.metrics | toJson | fromJson)) (not .metrics.podMonitor.enabled) }}
+metrics.serviceMonitor.enabled: has no effect; use metrics.podMonitor.enabled
+{{- end }}
+{{- if .statefulsetLabels }}
+statefulsetLabels: has no effect; use commonLabels
+{{- end }}
+{{- end }}
 {{- end -}}

@@ -11,7 +11,12 @@ spec:
     matchLabels: {{- include "etcd.selector" $ | nindent 6 }}
   podMetricsEndpoints:
     - port: {{ include "etcd.scrapePort" $ }}
-      {{- include "etcd.fields" (list $ (pick . "interval" "scrapeTimeout" "scheme" "tlsConfig" "relabelings")) | trim | nindent 6 }}
+      {{- $fields := pick . "interval" "scrapeTimeout" "scheme" "tlsConfig" "relabelings" }}
+      {{- /* These two describe the client port. */}}
+      {{- if include "etcd.scrapesAroundPolicy" $ }}
+      {{- $fields = omit $fields "scheme" "tlsConfig" }}
+      {{- end }}
+      {{- include "etcd.fields" (list $ $fields) | trim | nindent 6 }}
 {{- end }}
 {{- with and $metrics.enabled $metrics.prometheusRule.enabled $metrics.prometheusRule }}
 ---

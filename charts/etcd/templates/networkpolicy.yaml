@@ -20,9 +20,12 @@ spec:
         - podSelector:
             matchLabels:
               {{ include "etcd.fullname" . }}-client: "true"
+        {{- if (.Values.disasterRecovery).enabled }}
+        - podSelector: {matchLabels: {{ include "etcd.backup.selector" . | fromYaml | toJson }}}
+        {{- end }}
         {{- with $policy.ingressNSMatchLabels }}
-        - namespaceSelector: {matchLabels: {{ toJson . }}}
-          podSelector: {matchLabels: {{ toJson $policy.ingressNSPodMatchLabels }}}
+        - namespaceSelector: {matchLabels: {{ include "etcd.merge" (list $ .) | fromYaml | toJson }}}
+          podSelector: {matchLabels: {{ include "etcd.merge" (list $ $policy.ingressNSPodMatchLabels) | fromYaml | toJson }}}
         {{- end }}
       {{- end }}
     {{- if .Values.metrics.enabled }}

@@ -1,5 +1,5 @@
 {{- $service := .Values.service }}
-{{- $ports := list "client" "peer" (include "etcd.scrapePort" .) | uniq }}
+{{- $ports := list "client" "peer" (ternary "metrics" "client" .Values.metrics.useSeparateEndpoint) | uniq }}
 apiVersion: v1
 kind: Service
 metadata: {{- include "etcd.metadata" (dict "root" . "name" (include "etcd.headlessName" .) "annotations" $service.headless.annotations) | nindent 2 }}

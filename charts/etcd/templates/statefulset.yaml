@@ -1,14 +1,21 @@
-{{- with include "etcd.refusals" . }}
-{{- fail (print "the etcd chart can't honour these values (see docs/migrate/bitnami.md):" .) }}
-{{- end }}
 {{- $name := include "etcd.fullname" . }}
 {{- $namespace := include "etcd.namespace" . }}
+{{- $live := lookup "apps/v1" "StatefulSet" $namespace $name }}
+{{- $refusals := print (include "etcd.refusals" .) (include "etcd.backup.refusals" .) }}
+{{- /* Earlier releases ignored the old names. A release that already runs with them only gets a warning in its notes. */}}
+{{- if not (and $live (include "etcd.runsQuorate" $live)) }}
+{{- $refusals = print $refusals (include "etcd.renamedValues" .) }}
+{{- end }}
+{{- with $refusals }}
+{{- fail (print "the etcd chart can't honour these values (see docs/migrate/bitnami.md):" .) }}
+{{- end }}
 {{- $secrets := include "etcd.secretVolumes" . | fromYaml }}
 
-{{- /* A selector is immutable, and Bitnami's has no component label before chart 9. */}}
 {{- $selector := include "etcd.selector" . }}
-{{- with lookup "apps/v1" "StatefulSet" $namespace $name }}
+{{- with $live }}
 {{- include "etcd.refuseUnsafeTakeover" (list $ .) }}
+{{- include "etcd.refusePeerChange" (list $ .) }}
+{{- /* A selector is immutable, and Bitnami's has no component label before chart 9. */}}
 {{- $selector = toYaml .spec.selector.matchLabels }}
 {{- end }}
 
@@ -48,27 +55,14 @@ spec:
       {{- /* A Service named etcd would inject ETCD_* variables. */}}
       enableServiceLinks: false
       securityContext: {{- include "etcd.securityContext" (list . .Values.podSecurityContext) | nindent 8 }}
-      {{- $fields := pick .Values "hostAliases" "nodeSelector" "priorityClassName" "runtimeClassName" "schedulerName"
-        "shareProcessNamespace" "terminationGracePeriodSeconds" "tolerations" "topologySpreadConstraints" }}
-      {{- $fields = set $fields "affinity" (.Values.affinity | default (include "etcd.affinityPresets" . | fromYaml)) }}
-      {{- $pullSecrets := list }}
-      {{- range list .Values.global.imagePullSecrets .Values.image.pullSecrets .Values.volumePermissions.image.pullSecrets }}
-      {{- range . }}
-      {{- $pullSecrets = append $pullSecrets (kindIs "map" . | ternary . (dict "name" .)) }}
-      {{- end }}
-      {{- end }}
-      {{- include "etcd.fields" (list . (set $fields "imagePullSecrets" (uniq $pullSecrets))) | trim | nindent 6 }}
+      {{- $fields := pick .Values "shareProcessNamespace" "terminationGracePeriodSeconds" "topologySpreadConstraints" }}
+      {{- $fields = merge $fields (include "etcd.scheduling" . | fromYaml) }}
+      {{- include "etcd.fields" (list . (set $fields "imagePullSecrets" (include "etcd.pullSecrets" . | fromJsonArray))) | trim | nindent 6 }}
       {{- if or .Values.initContainers .Values.volumePermissions.enabled }}
       initContainers:
         {{- include "etcd.render" (list . .Values.initContainers) | nindent 8 }}
         {{- if .Values.volumePermissions.enabled }}
-        - name: volume-permissions
-          {{- include "etcd.imageFields" (list . .Values.volumePermissions.image) | nindent 10 }}
-          command: [chown, -R, "{{ int .Values.containerSecurityContext.runAsUser }}:{{ int .Values.podSecurityContext.fsGroup }}", /bitnami/etcd]
-          securityContext: {runAsUser: 0, runAsNonRoot: false}
-          resources: {{- toYaml .Values.volumePermissions.resources | nindent 12 }}
-          volumeMounts:
-            - {name: data, mountPath: /bitnami/etcd}
+        {{- include "etcd.volumePermissions" . | nindent 8 }}
         {{- end }}
       {{- end }}
       containers:
@@ -87,15 +81,11 @@ spec:
             - --recovery-{{ $key }}={{ $value }}
             {{- end }}
           workingDir: /tmp
-          env:
-            - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-            {{- range $variable, $value := include "etcd.environment" . | fromYaml }}
-            {{- if $value }}
-            - {name: {{ $variable }}, value: {{ include "etcd.string" $value | quote }}}
-            {{- end }}
-            {{- end }}
-            {{- include "etcd.render" (list . .Values.extraEnvVars) | nindent 12 }}
+          {{- $env := list
+            (dict "name" "MY_POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name")))
+            (dict "name" "MY_POD_IP" "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.podIP"))) }}
+          {{- $env = concat $env (include "etcd.variables" (include "etcd.environment" . | fromYaml) | fromJsonArray) }}
+          env: {{- include "etcd.overrideVariables" (list . $env .Values.extraEnvVars (include "etcd.repeatsVariables" (list . $live))) | trim | nindent 12 }}
           {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
           envFrom:
             {{- with .Values.extraEnvVarsCM }}
@@ -142,7 +132,12 @@ spec:
         {{- include "etcd.render" (list . .Values.extraVolumes) | nindent 8 }}
   {{- if .Values.persistence.enabled }}
   {{- if .Values.persistentVolumeClaimRetentionPolicy.enabled }}
-  persistentVolumeClaimRetentionPolicy: {{- omit .Values.persistentVolumeClaimRetentionPolicy "enabled" | toYaml | nindent 4 }}
+  {{- $policy := omit .Values.persistentVolumeClaimRetentionPolicy "enabled" }}
+  {{- /* No replicas means a stop, and all PVCs still belong to members. */}}
+  {{- if not (int .Values.replicaCount) }}
+  {{- $_ := set $policy "whenScaled" "Retain" }}
+  {{- end }}
+  persistentVolumeClaimRetentionPolicy: {{- toYaml $policy | nindent 4 }}
   {{- end }}
   {{- /* Immutable, so the same values must give the same fields as in Bitnami's chart. */}}
   volumeClaimTemplates:
@@ -150,14 +145,7 @@ spec:
     - metadata:
         name: data
         {{- include "etcd.fields" (list $ (pick . "annotations" "labels")) | trim | nindent 8 }}
-      spec:
-        {{- include "etcd.fields" (list $ (pick . "accessModes" "selector")) | trim | nindent 8 }}
-        resources:
-          requests:
-            storage: {{ quote .size }}
-        {{- with coalesce $.Values.global.storageClass .storageClass $.Values.global.defaultStorageClass }}
-        storageClassName: {{ eq . "-" | ternary "" . | quote }}
-        {{- end }}
+      spec: {{- include "etcd.dataClaimSpec" $ | nindent 8 }}
     {{- end }}
     {{- include "etcd.render" (list . .Values.extraVolumeClaimTemplates) | nindent 4 }}
   {{- end }}

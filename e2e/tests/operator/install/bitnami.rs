@@ -106,7 +106,7 @@ async fn template(values: &Value, overrides: &str) -> Output {
 }
 
 #[track_caller]
-fn assert_contains(output: &str, parts: &[&str]) {
+pub(super) fn assert_contains(output: &str, parts: &[&str]) {
     for part in parts {
         assert!(output.contains(part), "no {part:?} in {output}");
     }
@@ -116,7 +116,7 @@ fn assert_contains(output: &str, parts: &[&str]) {
 async fn parent_defaults_need_only_another_image() {
     for (values, effect) in [
         (apisix_values(), "securityContext:\n            runAsUser: 1001\n"),
-        (milvus_values(), "name: ETCD_ELECTION_TIMEOUT"),
+        (milvus_values(), r#""ETCD_ELECTION_TIMEOUT","value":"2500""#),
         (mayastor_values(), r#"[chown, -R, "1001:1001", /bitnami/etcd]"#),
     ] {
         let rendered = template(&values, QUORATE_IMAGE).await.success().unwrap();
@@ -137,14 +137,14 @@ async fn secrets_tls_and_metrics_values_are_rendered() {
     let rendered = template(&values, "global.imageRegistry=mirror.test").await.success().unwrap();
     let effects = [
         "mirror.test/quorate/quorate:v",
-        r#"ETCD_AUTO_COMPACTION_RETENTION, value: "1000000""#,
+        r#""ETCD_AUTO_COMPACTION_RETENTION","value":"1000000""#,
         r#"secretName: "app-root""#,
         "--root-password-file=/opt/bitnami/etcd/secrets/word",
         r#"secretName: "signing""#,
         r#"secretName: "certs""#,
-        r#"ETCD_CLIENT_CERT_AUTH, value: "true""#,
-        r#"ETCD_TRUSTED_CA_FILE, value: "/opt/bitnami/etcd/certs/client/ca.crt""#,
-        r#"ETCD_PEER_AUTO_TLS, value: "true""#,
+        r#""ETCD_CLIENT_CERT_AUTH","value":"true""#,
+        r#""ETCD_TRUSTED_CA_FILE","value":"/opt/bitnami/etcd/certs/client/ca.crt""#,
+        r#""ETCD_PEER_AUTO_TLS","value":"true""#,
         "--peer-url-pattern=https://",
         r#"prometheus.io/port: "9090""#,
         "kind: PodMonitor",
@@ -170,7 +170,7 @@ async fn unsupported_values_are_refused_by_name() {
     let refused = [
         "image.repository=bitnamilegacy/etcd",
         "replicaCount=three",
-        "disasterRecovery.enabled=true",
+        "uniqueEnvVars=yes",
         "startFromSnapshot.enabled=true",
         "recovery.ordinal=db-etcd-0",
         "recovery.id=a/b",

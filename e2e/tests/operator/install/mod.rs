@@ -2,6 +2,8 @@
 
 pub(crate) mod bitnami;
 pub(crate) mod chart;
+pub(crate) mod etcd_backups;
+pub(crate) mod etcd_values;
 pub(crate) mod kstatus;
 pub(crate) mod platforms;
 pub(crate) mod plugin;
