@@ -115,6 +115,10 @@ spec:
                         minLength: 1
                         nullable: true
                         type: string
+                      latest:
+                        description: Restores the latest state in the store, including all recorded changes.
+                        nullable: true
+                        type: boolean
                       revision:
                         description: Last revision to restore. A revision between two backups requires continuous backup to have been running.
                         format: int64
@@ -129,8 +133,8 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: 'select: give either revision or time'
-                      rule: '[has(self.revision), has(self.time)].filter(given, given).size() <= 1'
+                    - message: 'select: give either revision or time, or latest'
+                      rule: '[has(self.revision), has(self.time), has(self.latest) && self.latest].filter(given, given).size() <= 1'
                     - message: 'select.time: give a time that has passed, or leave it out for the newest backup'
                       rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
                   snapshot:
@@ -295,7 +299,9 @@ spec:
                   worker:
                     default:
                       resources: {}
-                    description: Settings of the container that downloads the data.
+                    description: |-
+                      Settings of the container that downloads the data. With `backupName`, the service account, labels, annotations,
+                      variables and pull Secrets default to those of the EtcdBackup.
                     properties:
                       annotations:
                         additionalProperties:
@@ -1162,6 +1168,10 @@ spec:
                 - revision
                 - unchanged
                 type: object
+              warning:
+                description: What the restored data may lack, such as recorded changes that `select` has left out.
+                nullable: true
+                type: string
             type: object
         required:
         - spec

@@ -117,7 +117,7 @@ fn main() -> ExitCode {
 }
 
 fn crds(dir: Option<PathBuf>) -> Result<(), Box<dyn std::error::Error>> {
-    for (file, resource) in crd::definitions() {
+    for (file, resource) in crd::v1alpha1::definitions() {
         let text = crd::yaml(&resource)?;
         match &dir {
             Some(dir) => std::fs::write(dir.join(file), text)?,

@@ -21,6 +21,7 @@ use crate::crd::v1alpha1::{
 };
 use crate::kubernetes::api_client::RequestCounters;
 use crate::observe::follower::RecorderReport;
+use crate::plan::backup::recovery_point;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
@@ -121,6 +122,7 @@ struct ScheduleGauges {
     failures: Family<ScheduleLabels, Gauge>,
     retained: Family<ScheduleLabels, Gauge>,
     recorded: Family<ScheduleLabels, Gauge>,
+    deadline: Family<ScheduleLabels, Gauge>,
     gap: Family<ScheduleLabels, Gauge>,
     drill_passed: Family<ScheduleLabels, Gauge>,
     drill_failed: Family<ScheduleLabels, Gauge>,
@@ -129,7 +131,7 @@ struct ScheduleGauges {
 }
 
 impl ScheduleGauges {
-    fn all(&self) -> [GaugeSpec<'_, ScheduleLabels>; 9] {
+    fn all(&self) -> [GaugeSpec<'_, ScheduleLabels>; 10] {
         [
             (
                 "backup_last_success_timestamp_seconds",
@@ -141,6 +143,7 @@ impl ScheduleGauges {
             ("backup_consecutive_failures", "Backups that failed since the last successful one", &self.failures),
             ("backups_kept", "Backups in the store", &self.retained),
             ("backup_recorded_timestamp_seconds", "Time up to which changes are recorded in the store", &self.recorded),
+            ("backup_deadline_timestamp_seconds", "Time by which a newer state must be in the store", &self.deadline),
             ("backup_gap", "1 if changes were not recorded and no backup has them yet, else 0", &self.gap),
             (
                 "backup_rehearsal_passed_timestamp_seconds",
@@ -266,6 +269,7 @@ impl Metrics {
             gauges.last_revision.get_or_create(&labels).set(success.revision);
             gauges.last_duration.get_or_create(&labels).set(success.duration_seconds);
         }
+        gauges.deadline.get_or_create(&labels).set(recovery_point::deadline(schedule, status).as_second());
         gauges.failures.get_or_create(&labels).set(status.consecutive_failures.into());
         gauges.retained.get_or_create(&labels).set(status.backups);
         if let Some(recorder) = &status.recorder {

@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use crate::crd::condition::{self, Reason};
 use crate::crd::label;
 use crate::crd::maintenance::MaintenanceStatus;
-use crate::crd::status::{MemberStatus, Phase, RecoveryStatus, RestoredStatus, Role, Step};
+use crate::crd::status::{MemberStatus, Phase, RecoveryStatus, Role, Step};
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus};
 use crate::desired::name;
@@ -31,7 +31,6 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
     };
     let ready = view.map_or(0, |view| world.local_voters(view).filter(|entry| view.is_ready(entry.id)).count());
     let name = cluster.name_any();
-    let namespace = cluster.namespace().unwrap_or_default();
     let tls = cluster.spec.tls.client.mode;
     EtcdClusterStatus {
         observed_generation: cluster.metadata.generation,
@@ -49,9 +48,14 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
             .or_else(|| from_pvcs::cluster_id(world))
             .map(|id| format!("{id:x}"))
             .or_else(|| before.cluster_id.clone()),
-        restored: restored(world)
+        restored: world
+            .restore_report()
+            .and_then(|report| serde_json::from_value(report).ok())
             .or_else(|| world.restore.as_ref()?.restored.clone())
             .or_else(|| before.restored.clone()),
+        restore_warning: world
+            .restore_warning()
+            .or_else(|| before.restore_warning.clone().filter(|_| world.retired.is_empty())),
         migration: migrate::status(world),
         leader: view.and_then(|view| view.entry(view.leader())).map(|entry| entry.name.clone()),
         version: view.and_then(oldest_version).or_else(|| before.version.clone()),
@@ -60,12 +64,7 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
             .and_then(|view| view.statuses.values().map(|endpoint| endpoint.database_bytes).max())
             .map(rounded),
         volume_size: volume::min_size(world).map(|size| size.0),
-        client_endpoint: Some(format!(
-            "{}://{}.{namespace}.svc:{}",
-            name::scheme(tls),
-            name::client(&name),
-            name::CLIENT_PORT
-        )),
+        client_endpoint: Some(name::client_endpoint(cluster)),
         client_secret: (tls != Mode::Disabled).then(|| name::client_secret(&name)),
         members: world.members.iter().map(|member| member_status(member, view, decision, &before, world.now)).collect(),
         certificates: world.certificates.list.clone(),
@@ -154,13 +153,6 @@ fn maintenance(decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) 
         _ => {}
     }
     (status != MaintenanceStatus::default()).then_some(status)
-}
-
-/// Returns the report of the init container that restored the first member's data.
-fn restored(world: &World) -> Option<RestoredStatus> {
-    let output = world.members.iter().filter_map(|member| member.pod.as_ref()).find_map(pod::fetch_message)?;
-    let report: serde_json::Value = output.lines().rev().find_map(|line| serde_json::from_str(line).ok())?;
-    serde_json::from_value(report.get("restored")?.clone()).ok()
 }
 
 /// Computes `status.recovery`, which numbers the disaster recoveries from quorum loss. The number increases when a

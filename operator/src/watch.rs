@@ -17,7 +17,7 @@ use crate::act;
 use crate::backoff::Backoffs;
 use crate::certificates::rotation;
 use crate::crd::label;
-use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, EtcdUser};
 use crate::desired::defaults;
 use crate::desired::platform::Platform;
 use crate::events::EventPublisher;
@@ -26,6 +26,7 @@ use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::SecretCache;
+use crate::reconcile::user::UserSecrets;
 use crate::reconcile::{self, AuthChecks, Context, Error, RETRY_INTERVAL, UpdateGate};
 use crate::serve::{Health, Readiness};
 
@@ -81,7 +82,9 @@ pub async fn run(
     let restores_of_clusters = watches.changes::<EtcdRestore>(cache::all_objects());
     let job_events = watches.changes::<Job>(cache::managed_objects());
     let (clusters, cluster_events) = watches.clusters();
-    let caches = Caches { members, pods, pvcs, services, pdbs, backups, restores, faults };
+    // An installation that lacks this CRD, or the permission, must stay ready.
+    let (users, user_events) = Watches { faults: &Arc::default(), ..watches }.cached::<EtcdUser>(cache::all_objects());
+    let caches = Caches { members, pods, pvcs, services, pdbs, backups, restores, users, faults };
     let context = Arc::new(new_context(requests, settings, caches, clusters.clone(), schedules.clone(), metrics));
     let stop = stop.shared();
     let ready = context.await_caches(stop.clone());
@@ -94,6 +97,7 @@ pub async fn run(
         .watches_stream(service_events, cluster_of)
         .watches_stream(pdb_events, cluster_of)
         .watches_stream(restores_of_clusters, cluster_of_full_restore)
+        .watches_stream(user_events, cluster_of_user(context.clone()))
         .reconcile_on(rollout_triggers(context.clone()))
         .graceful_shutdown_on(stop.clone())
         .run(|object, context| no_panic(reconcile::cluster::reconcile(object, context)), error_policy, context.clone())
@@ -148,7 +152,7 @@ async fn no_panic(reconcile: impl Future<Output = Result<Action, Error>>) -> Res
     AssertUnwindSafe(reconcile).catch_unwind().await.unwrap_or(Err(Error::Panicked))
 }
 
-/// Reports undecodable objects and failing watches, once the caches have synced.
+/// Reports undecodable objects, failing watches and EtcdUsers without a cluster, once the caches have synced.
 async fn report_faults(context: &Context, health: Health) {
     if !context.caches_synced().await {
         return std::future::pending().await;
@@ -157,6 +161,7 @@ async fn report_faults(context: &Context, health: Health) {
         let failing = context.caches.faults.failing_kinds();
         health.set(if failing.is_empty() { Readiness::Ready } else { Readiness::WatchesFail(failing) });
         reconcile::undecodable::report(context).await;
+        reconcile::user::report_without_cluster(context).await;
         tokio::time::sleep(FAULT_REPORT_INTERVAL).await;
     }
 }
@@ -188,6 +193,7 @@ fn new_context(
         metrics,
         unwatched: Unwatched::default(),
         auth: AuthChecks::default(),
+        user_secrets: UserSecrets::default(),
     }
 }
 
@@ -215,6 +221,10 @@ async fn cleanup_loop(context: &Context) {
 fn cluster_of<K: Resource<DynamicType = ()>>(object: K) -> Option<ObjectRef<EtcdCluster>> {
     let cluster = object.labels().get(label::CLUSTER)?;
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
+}
+
+fn cluster_of_user(context: Arc<Context>) -> impl Fn(EtcdUser) -> Option<ObjectRef<EtcdCluster>> {
+    move |user| context.cluster_of(&user).map(|cluster| ObjectRef::from_obj(&*cluster))
 }
 
 fn cluster_of_full_restore(restore: EtcdRestore) -> Option<ObjectRef<EtcdCluster>> {

@@ -77,7 +77,10 @@ runbook_url: {{ include "operator.runbookBase" (first .) }}/{{ $page }}
   resources: [etcdbackupschedules, etcdrestores]
   verbs: [get, list, watch, patch]
 - apiGroups: [quorate.io]
-  resources: [etcdbackups/status, etcdbackupschedules/status, etcdrestores/status]
+  resources: [etcdusers]
+  verbs: [get, list, watch]
+- apiGroups: [quorate.io]
+  resources: [etcdbackups/status, etcdbackupschedules/status, etcdrestores/status, etcdusers/status]
   verbs: [patch]
 - apiGroups: [batch]
   resources: [jobs]
@@ -93,6 +96,10 @@ runbook_url: {{ include "operator.runbookBase" (first .) }}/{{ $page }}
   resources: [pods, persistentvolumeclaims, services]
   verbs: [get, list, watch, create, patch, delete]
 {{- if not .Values.watchNamespace }}
+# For spec.resizeInPlace. A namespace's admin lacks this permission, and so couldn't grant it.
+- apiGroups: [""]
+  resources: [pods/resize]
+  verbs: [patch]
 # Sets the reclaim policy of PVs to Retain while their members restart.
 - apiGroups: [""]
   resources: [persistentvolumes]

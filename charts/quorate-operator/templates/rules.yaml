@@ -64,6 +64,13 @@ spec:
             {{- include "operator.runbook" (list . "docs/operator/runbooks.md#quorateoperatorfails") | nindent 12 }}
     - name: quorate-backups
       rules:
+        - alert: QuorateBackupOverdue
+          expr: time() - max by (namespace, cluster, schedule) (quorate_operator_backup_deadline_timestamp_seconds) > 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: "The newest restorable state of {{ "{{ $labels.namespace }}/{{ $labels.cluster }}" }} is older than {{ "{{ $labels.schedule }}" }} promises"
+            {{- include "operator.runbook" (list . "docs/operator/runbooks.md#quoratebackupoverdue") | nindent 12 }}
         - alert: QuorateBackupTooOld
           expr: time() - max by (namespace, cluster, schedule) (quorate_operator_backup_last_success_timestamp_seconds) > {{ int .Values.metrics.rules.backupAgeSeconds }}
           labels: {severity: critical}

@@ -69,6 +69,9 @@ spec:
       resources:
       - {kind: EtcdBackup, name: "", version: v1alpha1}
       - {kind: Deployment, name: "", version: v1}
+    - kind: EtcdUser
+      resources:
+      - {kind: Secret, name: "", version: v1}
     - kind: EtcdRestore
       resources:
       - {kind: Job, name: "", version: v1}

@@ -26,3 +26,11 @@ metadata:
 spec:
   clusterName: sample
   origin: {backupName: now}
+---
+apiVersion: quorate.io/v1alpha1
+kind: EtcdUser
+metadata:
+  name: shop
+spec:
+  clusterName: sample
+  prefixes: [{prefix: shop/}]

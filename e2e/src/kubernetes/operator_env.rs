@@ -295,7 +295,7 @@ pub async fn start_kubernetes(nodes: usize, images: &[Image]) -> Result<Arc<Kube
     let kubernetes = images.iter().fold(builder, |builder, image| builder.image(*image)).start().await?;
     let dir = binaries::repository().join("crds").display().to_string();
     kubernetes.kubectl(&["apply", "--server-side", "--filename", &dir]).await?.success()?;
-    for kind in ["etcdclusters", "etcdmembers", "etcdbackups", "etcdbackupschedules", "etcdrestores"] {
+    for kind in ["etcdclusters", "etcdmembers", "etcdbackups", "etcdbackupschedules", "etcdrestores", "etcdusers"] {
         let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{kind}.quorate.io");
         kubernetes.api().until(kind, CONVERGE_TIMEOUT, &path, |crd| is_true(crd, "Established")).await?;
     }

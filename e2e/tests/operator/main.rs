@@ -18,6 +18,7 @@ mod spanning;
 mod support;
 mod tenants;
 mod tls;
+mod users;
 
 /// Manifest of a cluster with three members.
 const THREE: &str = "

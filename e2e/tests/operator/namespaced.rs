@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_e2e::kubernetes::operator_env::start_kubernetes;
 use quorate_e2e::kubernetes::{Image, Kubernetes, OperatorEnv, bucket};
 
-use crate::data::{backup, migrate, pvc_deletion, takeover};
+use crate::data::{backup, disaster, edits, migrate, pvc_deletion, takeover};
 use crate::install::updates;
 use crate::support::namespace::Namespace;
 use crate::support::{scenario, store};
@@ -85,6 +85,19 @@ async fn backups_and_restores_survive_crashes_and_keep_users() {
 }
 
 #[tokio::test]
+async fn clusters_return_from_their_manifests_and_change_storage() {
+    let kubernetes = start_kubernetes(1, &bucket::IMAGES).await.unwrap();
+    store::start(&kubernetes).await;
+    in_namespaces!(
+        &kubernetes,
+        "disaster" => disaster::same_manifests_bring_cluster_back_from_pvcs_and_twice_from_store,
+        "storage" => edits::new_edits_and_size_lose_no_write_although_operator_is_killed,
+        "resize" => edits::memory_is_resized_in_place_unless_qos_class_changes,
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn faults_are_reported_and_clusters_recover() {
     let kubernetes = start_kubernetes(1, &[Image::Debug]).await.unwrap();
     in_namespaces!(
@@ -93,6 +106,7 @@ async fn faults_are_reported_and_clusters_recover() {
         "deletions" => faults::deleted_objects_are_recreated_or_reported,
         "rejections" => rejections::rejected_objects_are_reported_without_stopping_members,
         "volume" => faults::full_volume_is_reported_while_other_members_serve,
+        "shared" => control_plane::two_kube_apiservers_share_cluster_with_their_own_prefixes,
         "apiserver" => control_plane::kube_apiserver_on_etcdcluster_survives_leader_loss,
     )
     .await;

@@ -5,7 +5,7 @@ use quorate_e2e::kubernetes::{OperatorEnv, bucket};
 
 use crate::data::{admission, permissions, recreate, velero};
 use crate::support::{scenario, store};
-use crate::{auth, manifests, tenants};
+use crate::{auth, manifests, tenants, users};
 
 /// Runs all scenarios at once.
 macro_rules! side_by_side {
@@ -31,6 +31,7 @@ async fn deleted_clusters_and_namespaces_are_restored_with_their_data() {
         recreate::pvs_survive_cluster_deletion_but_not_namespace_deletion,
         recreate::restore_from_shared_prefix_requires_selection,
         tenants::policy_and_undo_apply_without_restart,
+        users::pod_with_only_its_secret_uses_its_prefix_through_ca_rotation,
     )
     .await;
 }

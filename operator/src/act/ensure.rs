@@ -6,17 +6,20 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use super::objects::{Error, ensure, ensure_owned, ignore_not_found, patch_metadata, sync_all};
+use super::objects::{Error, NamespacedObject, ensure, ensure_owned, ignore_not_found, patch_metadata, sync_all};
 use super::pv;
 use super::refusal::Refusals;
 use crate::crd::label::{self, FIELD_MANAGER};
 use crate::crd::services::Budget;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired;
 use crate::desired::volume::INSTANCE_LABEL;
 use crate::kubernetes::is_owned_by;
 use crate::observe::cache::{self, Caches};
 use crate::observe::{EtcdState, Member, World};
 use crate::plan::membership::pods;
+use crate::plan::recovery::from_pvcs;
+use crate::plan::rollout::resize;
 use crate::plan::storage::{deleted_pvc, offline_expansion};
 
 /// Creates and updates all objects of a cluster. If Kubernetes refuses one, the others are still created.
@@ -40,6 +43,9 @@ pub async fn ensure_all(
         } else {
             refusals.record(patched)?;
         }
+        if let Some(pvc) = &member.pvc {
+            refusals.record(sync_inherited(client, &world.cluster, pvc).await)?;
+        }
         refusals.record(pv::reconcile(client, namespace, world, member).await)?;
         refusals.record(annotate_expansion(client, world, member).await)?;
         if pods::needs_pvc(world, member) {
@@ -59,6 +65,9 @@ pub async fn ensure_all(
         if let Some(pod) = member.pod.as_ref().filter(|pod| pods::blocks_autoscaler(world, pod)) {
             refusals
                 .record(patch_pod_metadata(client, pod, json!({"annotations": {label::EVICTABLE: "true"}})).await)?;
+        }
+        if let Some((pod, hash)) = member.pod.as_ref().zip(resize::missing_annotation(world, member)) {
+            refusals.record(patch_pod_metadata(client, pod, json!({"annotations": {label::RESIZABLE: hash}})).await)?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|_| pods::could_rebootstrap(member)) {
             let existing = json!({"annotations": {label::STATE: desired::pod::EXISTING}});
@@ -152,18 +161,31 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     let Some(volume) = &member.pvc else { return Ok(()) };
     // This cluster is still bootstrapping from PVCs that an earlier cluster left behind. Don't take ownership of them
     // yet: if the user deletes the EtcdCluster to retry, Kubernetes would delete the PVCs too.
-    if world.cluster.spec.kept_volumes().is_some() && world.cluster.formed_id().is_none() {
+    if from_pvcs::is_in_progress(world) {
         return Ok(());
     }
     let owners = desired::volume::owners(&world.cluster);
-    let wanted = desired::volume::pvc(&world.cluster, &member.object);
-    let is_annotated = volume.annotations().get(label::DATA_OF) == wanted.annotations().get(label::DATA_OF);
+    let mut wanted = desired::volume::annotations(&world.cluster, &member.object);
+    if desired::requested_storage::needs_new_pvc(&world.cluster.spec.storage, volume) {
+        wanted.remove(label::REQUESTED_STORAGE);
+    }
+    let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
+    let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE].iter().all(is_current);
     if volume.owner_references() == owners && !volume.labels().contains_key(INSTANCE_LABEL) && is_annotated {
         return Ok(());
     }
-    let metadata =
-        json!({"ownerReferences": owners, "annotations": wanted.annotations(), "labels": {INSTANCE_LABEL: null}});
+    let metadata = json!({"ownerReferences": owners, "annotations": wanted, "labels": {INSTANCE_LABEL: null}});
     patch_metadata(client, volume, metadata).await
+}
+
+/// Updates the labels and annotations that an object has from `spec.inheritedMetadata`.
+pub async fn sync_inherited(
+    client: &Client,
+    cluster: &EtcdCluster,
+    object: &impl NamespacedObject,
+) -> kube::Result<()> {
+    let Some(metadata) = desired::inherited::patch(cluster, object.meta()) else { return Ok(()) };
+    ignore_not_found(patch_metadata(client, object, metadata).await)
 }
 
 /// Adds or removes the EtcdMember annotations that track an offline volume expansion.

@@ -79,6 +79,9 @@ pub async fn execute(
         Step::DeletePod { pod, uid } => {
             delete::<Pod>(client, namespace, pod, uid).await?;
         }
+        Step::ResizePod { pod, uid, resources, hash } => {
+            super::resize::pod(client, namespace, (pod, uid), resources, hash).await?
+        }
         Step::DeletePvc { pvc, uid } => {
             delete::<PersistentVolumeClaim>(client, namespace, pvc, uid).await?;
         }

@@ -12,9 +12,10 @@ mod objects;
 pub mod pv;
 pub mod pvc_finalizer;
 mod refusal;
+mod resize;
 
 pub use auth::{change as change_auth, save_login};
-pub use ensure::{describe_pod, ensure_all, sync_pod_monitor};
+pub use ensure::{describe_pod, ensure_all, sync_inherited, sync_pod_monitor};
 pub use membership::{Error, execute, leader_client};
 pub use objects::{
     Error as ObjectsError, NamespacedObject, apply, delete, dry_run_create, dry_run_expand, ensure, ignore_gone,

@@ -15,7 +15,7 @@ use super::refusal::is_rejection;
 use crate::crd::label;
 use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
 use crate::desired;
-use crate::observe::{Member, World};
+use crate::observe::{Member, World, named};
 use crate::plan::storage::pv::{self, PvAction};
 
 /// Annotation on a PersistentVolume: its reclaim policy before the operator retained it.
@@ -44,7 +44,7 @@ async fn retain(client: &Client, namespace: &str, member: &Member) -> kube::Resu
         return Ok(false);
     }
     let pvs: Api<PersistentVolume> = Api::all(client.clone());
-    let Some(spec) = get_pv(&pvs, name).await?.and_then(|pv| pv.spec) else { return Ok(false) };
+    let Some(spec) = get_pv(&pvs, name, member).await?.and_then(|pv| pv.spec) else { return Ok(false) };
     // Annotate the EtcdMember first, so that after a crash the operator still knows that it has to restore the reclaim
     // policy.
     record_retained_pv(client, member, json!(name)).await?;
@@ -77,7 +77,7 @@ pub async fn reconcile(client: &Client, namespace: &str, world: &World, member: 
 async fn recreate_pvc(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     let Some(name) = member.retained_pv() else { return Ok(()) };
     let pvs: Api<PersistentVolume> = Api::all(client.clone());
-    let Some(pv) = get_pv(&pvs, name).await? else {
+    let Some(pv) = get_pv(&pvs, name, member).await? else {
         return record_retained_pv(client, member, Value::Null).await;
     };
     // `claimRef` has the uid of the deleted PVC. Without the uid, the PV binds to a new PVC of the same name.
@@ -98,7 +98,7 @@ pub async fn release(client: &Client, member: &Member) -> kube::Result<()> {
     remove_pvc_finalizer(client, member).await?;
     let Some(name) = member.retained_pv() else { return Ok(()) };
     let pvs: Api<PersistentVolume> = Api::all(client.clone());
-    if let Some(pv) = get_pv(&pvs, name).await?
+    if let Some(pv) = get_pv(&pvs, name, member).await?
         && let Some(policy) = pv.annotations().get(ORIGINAL_POLICY)
     {
         set_reclaim_policy(&pvs, name, policy, Value::Null).await?;
@@ -108,10 +108,16 @@ pub async fn release(client: &Client, member: &Member) -> kube::Result<()> {
 
 /// Returns the PV, or `None` if it is missing or RBAC forbids reading it. A namespace-scoped operator therefore treats
 /// even a retained PV as missing.
-async fn get_pv(pvs: &Api<PersistentVolume>, name: &str) -> kube::Result<Option<PersistentVolume>> {
-    match pvs.get_opt(name).await {
+///
+/// A PV of another PVC also counts as missing, because users of the namespace can choose `name`.
+async fn get_pv(pvs: &Api<PersistentVolume>, name: &str, member: &Member) -> kube::Result<Option<PersistentVolume>> {
+    let is_own = |pv: &PersistentVolume| {
+        let claim = pv.spec.as_ref().and_then(|spec| spec.claim_ref.clone()).unwrap_or_default();
+        claim.namespace == member.object.namespace() && claim.name == Some(desired::name::pvc(&member.name()))
+    };
+    match named::get(pvs, name).await {
         Err(error) if is_rejection(&error) => Ok(None),
-        found => found,
+        found => Ok(found?.filter(is_own)),
     }
 }
 
@@ -141,6 +147,21 @@ async fn record_retained_pv(client: &Client, member: &Member, pv: Value) -> kube
 mod tests {
     use super::*;
     use crate::plan::fixture::Sim;
+    use crate::reconcile::fixture;
+
+    #[tokio::test]
+    async fn pv_of_another_namespace_is_never_unbound() {
+        let world = Sim::converged(1).world();
+        let mut member = world.members[0].clone();
+        member.object.annotations_mut().insert(label::DISK.to_owned(), "disk".to_owned());
+        for (namespace, is_unbound) in [("ns", true), ("other", false)] {
+            let claim = json!({"namespace": namespace, "name": desired::name::pvc(&member.name())});
+            let (client, requests) =
+                fixture::api(move |_, _| (200, json!({"metadata": {"name": "disk"}, "spec": {"claimRef": claim}})));
+            recreate_pvc(&client, "ns", &world, &member).await.unwrap();
+            assert_eq!(requests.lock().contains(&"PATCH /api/v1/persistentvolumes/disk".to_owned()), is_unbound);
+        }
+    }
 
     #[test]
     fn recreated_pvc_matches_pv_size_and_storage_class() {

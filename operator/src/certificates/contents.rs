@@ -13,7 +13,7 @@ use crate::kubernetes::is_owned_by;
 
 /// A certificate is renewed this long before it expires. That is a third of its lifetime, so a week-long operator
 /// outage is harmless.
-const RENEW_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
+pub(super) const RENEW_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// The CA is rotated this long before it expires.
 const ROTATE_BEFORE: SignedDuration = SignedDuration::from_hours(365 * 24);
 

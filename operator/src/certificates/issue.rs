@@ -14,6 +14,8 @@ pub const LEAF_DAYS: i64 = 90;
 pub const CA_DAYS: i64 = 3650;
 /// `notBefore` is backdated by this much, to tolerate clock skew.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
+/// The peer port trusts the same CA, and admits a certificate without SANs from any address. This SAN matches none.
+const NO_PEER_ADDRESS: &str = "0.0.0.0";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -46,9 +48,27 @@ pub fn leaf(
     ca: &CertAndKey,
     now: Timestamp,
 ) -> Result<CertAndKey, Error> {
-    let key = KeyPair::generate()?;
     let mut params = params(kind, names)?;
     params.distinguished_name = subject(kind, cluster);
+    sign(params, kind, cluster, ca, now)
+}
+
+/// Issues an application's client certificate. Without `user`, it only opens the connection.
+pub fn user(cluster: &str, user: Option<&str>, ca: &CertAndKey, now: Timestamp) -> Result<CertAndKey, Error> {
+    let mut params = CertificateParams::new([NO_PEER_ADDRESS.to_owned()])?;
+    params.distinguished_name = user.map_or_else(DistinguishedName::new, |user| common_name(user.to_owned()));
+    params.distinguished_name.push(DnType::OrganizationName, "EtcdUser");
+    sign(params, CertKind::Client, cluster, ca, now)
+}
+
+fn sign(
+    mut params: CertificateParams,
+    kind: CertKind,
+    cluster: &str,
+    ca: &CertAndKey,
+    now: Timestamp,
+) -> Result<CertAndKey, Error> {
+    let key = KeyPair::generate()?;
     set_validity(&mut params, now, LEAF_DAYS);
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

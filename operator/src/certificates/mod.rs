@@ -7,6 +7,7 @@
 //! - [`phases`]: orders the Secret updates so that no handshake fails.
 //! - [`probe`]: probes which certificates the members have loaded.
 //! - [`tls_secret`]: parses TLS Secrets.
+//! - [`user`]: the certificates of EtcdUsers.
 //! - [`rotation`]: drives the process, using `source` and `write`.
 
 pub mod cert_manager;
@@ -18,6 +19,7 @@ pub mod probe;
 pub mod rotation;
 mod source;
 pub mod tls_secret;
+pub mod user;
 mod write;
 
 pub use rotation::Certificates;

@@ -1,11 +1,11 @@
 //! The conditions and field types of an `EtcdBackup`.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use super::released::backup::{EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
+pub use super::released::bootstrap::Selection;
 
 /// Condition: the backup is in the store and has been verified by reading it back.
 pub const COMPLETE: &str = "Complete";
@@ -26,27 +26,6 @@ pub enum DeletionPolicy {
     #[default]
     Retain,
     Delete,
-}
-
-/// Selects the backup to restore, and the target for point-in-time recovery (PITR).
-#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[x_kube(validation = Rule::new("[has(self.revision), has(self.time)].filter(given, given).size() <= 1").message("select: give either revision or time"),
-    validation = Rule::new("!has(self.time) || self.time < timestamp('9999-01-01T00:00:00Z')").message("select.time: give a time that has passed, or leave it out for the newest backup"))]
-#[serde(rename_all = "camelCase")]
-pub struct Selection {
-    /// ID of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 64))]
-    pub id: Option<String>,
-
-    /// Last revision to restore. A revision between two backups requires continuous backup to have been running.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1))]
-    pub revision: Option<i64>,
-
-    /// Target time for point-in-time recovery (PITR), by the clock of the continuous backup's recorder pod.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub time: Option<Time>,
 }
 
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,6 +23,8 @@ pub const BACKUP: &str = "quorate.io/backup";
 pub const SCHEDULE: &str = "quorate.io/schedule";
 /// Label with the name of an EtcdRestore, on the Job that fetches the backup's data and on the PVC that receives it.
 pub const RESTORE: &str = "quorate.io/restore";
+/// Label with the name of an EtcdUser, on its Secret.
+pub const USER: &str = "quorate.io/user";
 /// Label with the name of a cluster, on the objects that replicate the source etcd into this cluster.
 pub const MIGRATION: &str = "quorate.io/migration";
 /// Annotation on EtcdMembers: name of the PV that the operator retains even if the PVC is deleted.
@@ -52,5 +54,15 @@ pub const TAKEOVER_FROM: &str = "quorate.io/takeover-from";
 pub const TAKEOVER_FINALIZE: &str = "quorate.io/takeover-finalize";
 /// Annotation for `takeover.revertImage`.
 pub const TAKEOVER_REVERT_IMAGE: &str = "quorate.io/takeover-revert-image";
+/// Annotation on the pods of a recorder or mirror: hash of the versions of the Secrets that they read at startup.
+pub const SECRET_VERSIONS: &str = "quorate.io/secret-versions";
+/// Annotation on members' PVCs: the StorageClass and size in the spec that the PVC last matched.
+pub const REQUESTED_STORAGE: &str = "quorate.io/requested-storage";
+/// Annotation on PVCs and Secrets: the labels and annotations that they have from `spec.inheritedMetadata`.
+pub const INHERITED: &str = "quorate.io/inherited";
+/// Annotation on the pod of the first member: hash of the `bootstrap.auto` that it was built from.
+pub const AUTO_BOOTSTRAP: &str = "quorate.io/auto-bootstrap";
+/// Annotation on members' pods: like [`INTENT`], but without the server's resources.
+pub const RESIZABLE: &str = "quorate.io/intent-without-resources";
 /// The operator's field manager for server-side apply.
 pub const FIELD_MANAGER: &str = "quorate-operator";

@@ -1,6 +1,6 @@
 //! The custom resources of `quorate.io/v1alpha1`.
 //!
-//! - [`v1alpha1`]: the five resources. Start there.
+//! - [`v1alpha1`]: the six resources. Start there.
 //! - The types of their fields: a cluster's [`spec`], [`policy`] and [`status`], the [`store`] and [`rehearsal`] of
 //!   backups, and the [`undo`] of a restore.
 //! - The names of each [`condition`] and [`label`].
@@ -50,22 +50,28 @@ pub use spec::tls;
 
 pub const GROUP: &str = "quorate.io";
 
-/// Returns the CRDs, each with the name of its file in `crds/`.
+/// Returns the CRDs that the operator needs, each with the name of its file in `crds/`. [`v1alpha1::definitions`] also
+/// has the optional ones.
 pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
-    let mut definitions = [
+    [
         ("etcdclusters.yaml", v1alpha1::EtcdCluster::crd()),
         ("etcdmembers.yaml", v1alpha1::EtcdMember::crd()),
         ("etcdbackups.yaml", v1alpha1::EtcdBackup::crd()),
         ("etcdbackupschedules.yaml", v1alpha1::EtcdBackupSchedule::crd()),
         ("etcdrestores.yaml", v1alpha1::EtcdRestore::crd()),
-    ];
-    let versions = definitions.iter_mut().flat_map(|(_, crd)| &mut crd.spec.versions);
-    for schema in versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()) {
+    ]
+    .map(|(file, crd)| (file, complete(crd)))
+}
+
+fn complete(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
+    for schema in
+        crd.spec.versions.iter_mut().filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
+    {
         strip_builtin_descriptions(schema);
         schema::bounds::add(schema);
         mark_unobserved(schema);
     }
-    definitions
+    crd
 }
 
 /// Defaults `status.observedGeneration` to -1. Without a status, kstatus-based tools would consider a resource ready
@@ -78,7 +84,7 @@ fn mark_unobserved(schema: &mut JSONSchemaProps) {
 
 /// Fields with built-in Kubernetes types. Their nested descriptions are stripped, or the CRD would exceed the size
 /// limit of `kubectl apply`'s last-applied-configuration annotation.
-const BUILTIN_TYPE_FIELDS: [&str; 9] = [
+const BUILTIN_TYPE_FIELDS: [&str; 10] = [
     "affinity",
     "containers",
     "extraEnv",
@@ -87,6 +93,7 @@ const BUILTIN_TYPE_FIELDS: [&str; 9] = [
     "securityContext",
     "tolerations",
     "topologySpreadConstraints",
+    "volumeMounts",
     "volumes",
 ];
 
@@ -149,7 +156,7 @@ mod tests {
     #[test]
     fn generated_crds_are_up_to_date() {
         let dir = Path::new("../crds");
-        for (file, crd) in definitions() {
+        for (file, crd) in v1alpha1::definitions() {
             let wanted = yaml(&crd).unwrap();
             let found = std::fs::read_to_string(dir.join(file)).unwrap_or_default();
             assert!(found == wanted, "crds/{file} is out of date; run `make fix`");
@@ -215,7 +222,7 @@ mod tests {
             (json!({"cutOver": true}), "cutOver needs bootstrap.migrate"),
             (
                 json!({"bootstrap": {"volumes": {}, "restore": {"backupName": "b"}}}),
-                "give one of spanning, restore, migrate and volumes",
+                "give one of spanning, restore, migrate, volumes and auto",
             ),
             (
                 json!({"bootstrap": {"volumes": {}}, "storage": {"medium": "Memory"}}),
@@ -241,15 +248,56 @@ mod tests {
     #[test]
     fn storage_changes_that_would_lose_data_are_rejected() {
         for (spec, old, expected) in [
-            (json!({"storage": {"size": "4Gi"}}), json!({}), "storage.size may grow but not shrink"),
+            (json!({"storage": {"size": "4Gi"}}), json!({}), "storage.size may shrink below status.volumeSize only"),
             (json!({"storage": {"medium": "Memory"}}), json!({}), "storage.medium can't be changed"),
-            (json!({"storage": {"storageClassName": "fast"}}), json!({}), "storage.storageClassName can't be changed"),
-            (json!({}), json!({"storage": {"storageClassName": ""}}), "storage.storageClassName can't be changed"),
         ] {
             let error = cel_error(spec.clone(), Some(old)).unwrap_or_else(|| panic!("{spec} was accepted"));
             assert!(error.contains(expected), "{spec}: {error}");
         }
         assert_eq!(cel_error(json!({"storage": {"size": "16Gi"}, "replicas": 5}), Some(json!({}))), None);
+    }
+
+    /// Returns whether an update of a cluster with this status is valid.
+    fn is_allowed(old: &Value, new: &Value, status: &Value) -> bool {
+        let [old, new] = [old, new].map(|spec| {
+            serde_json::from_value::<EtcdCluster>(json!({"metadata": {"name": "a"}, "spec": spec, "status": status}))
+        });
+        new.unwrap().validate_cel_update(&old.unwrap()).is_ok()
+    }
+
+    #[test]
+    fn volumes_shrink_only_if_the_database_fits() {
+        let (old, new) = (json!({}), json!({"storage": {"size": "1Gi", "storageClassName": "other"}}));
+        for (status, expected) in [
+            (json!({"databaseSize": "<16Mi"}), true),
+            (json!({"databaseSize": "256Mi"}), true),
+            (json!({"databaseSize": "272Mi"}), false),
+            (json!({"databaseSize": "16Mi", "maintenance": {"quotaBackendBytes": 1 << 30}}), false),
+            (json!({}), false),
+        ] {
+            assert_eq!(is_allowed(&old, &new, &status), expected, "{status}");
+        }
+    }
+
+    #[test]
+    fn bootstrap_can_be_removed_or_become_auto_once_it_is_done() {
+        let auto = |bucket: &str| json!({"bootstrap": {"auto": {"store": {"s3": {"bucket": bucket}}}}});
+        let (none, restore) = (json!({}), json!({"bootstrap": {"restore": {"backupName": "b"}}}));
+        let migrate = json!({"bootstrap": {"migrate": {"endpoints": ["https://a:1"]}}, "cutOver": true});
+        let (formed, migrated) =
+            (json!({"clusterId": "c1"}), json!({"clusterId": "c1", "migration": {"phase": "Done"}}));
+        for (old, new, status, expected) in [
+            (&restore, &none, &formed, true),
+            (&restore, &none, &none, false),
+            (&none, &auto("a"), &formed, true),
+            (&none, &restore, &formed, false),
+            (&auto("a"), &auto("b"), &none, true),
+            (&auto("a"), &none, &none, false),
+            (&migrate, &none, &formed, false),
+            (&migrate, &none, &migrated, true),
+        ] {
+            assert_eq!(is_allowed(old, new, status), expected, "{old} {new} {status}");
+        }
     }
 
     #[test]
@@ -262,7 +310,7 @@ mod tests {
         let refused = cluster("16Gi");
         assert!(cluster("8Gi").validate_cel_update(&refused).is_ok());
         let error = cluster("7Gi").validate_cel_update(&refused).unwrap_err().to_string();
-        assert!(error.contains("not shrink below status.volumeSize"), "{error}");
+        assert!(error.contains("may shrink below status.volumeSize only"), "{error}");
     }
 
     /// Kubernetes tools read YAML 1.1, in which some unquoted words are booleans or null.
@@ -280,7 +328,7 @@ mod tests {
             }
         }
         let mut found = Vec::new();
-        for (_, crd) in definitions() {
+        for (_, crd) in v1alpha1::definitions() {
             values(&serde_json::to_value(crd).unwrap(), &mut found);
         }
         assert!(found.contains(&"disabled".to_owned()), "{found:?}");

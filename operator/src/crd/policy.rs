@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use super::released::cluster::{ClusterPolicy, ClusterPolicySpec, ClusterPolicyStatus};
 
 /// Pattern of a size, such as `500Mi`.
-const SIZE: &str = r"^[0-9]{1,15}(\.[0-9]{1,6})?([KMGT]i|[kMGT])?$";
+pub(super) const SIZE: &str = r"^[0-9]{1,15}(\.[0-9]{1,6})?([KMGT]i|[kMGT])?$";
 
 /// The declared rules.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

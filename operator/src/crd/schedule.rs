@@ -13,6 +13,8 @@ pub const SCHEDULED: &str = "Scheduled";
 pub const BACKED_UP: &str = "BackedUp";
 /// Condition: continuous backup is recording changes.
 pub const RECORDING: &str = "Recording";
+/// Condition: the newest state that can be restored is as recent as the schedule promises.
+pub const RECOVERY_POINT_MET: &str = "RecoveryPointMet";
 
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConcurrencyPolicy {

@@ -2,7 +2,9 @@
 //!
 //! - For each [`member`]: a [`pod`] with its [`flags`], and a PVC ([`volume`]).
 //! - For each cluster: [`services`], a [`monitor`], and the root password Secret ([`auth`]).
+//! - For each EtcdUser: its account and Secret ([`user`]).
 //! - [`backup`]: everything that runs `quorate-backup`.
+//! - [`inherited`]: the user's labels on PVCs and Secrets. [`requested_storage`]: PVCs that an edit has outdated.
 //! - [`name`]: object names and URLs.
 //! - [`quantity`]: Kubernetes quantities.
 //! - [`platform`]: operator-wide pod settings.
@@ -12,13 +14,16 @@ pub mod auth;
 pub mod backup;
 pub mod defaults;
 pub mod flags;
+pub mod inherited;
 pub mod member;
 pub mod monitor;
 pub mod name;
 pub mod platform;
 pub mod pod;
 pub mod quantity;
+pub mod requested_storage;
 pub mod services;
+pub mod user;
 pub mod volume;
 
 use std::collections::BTreeMap;

@@ -86,6 +86,12 @@ pub fn client_url(cluster: &EtcdCluster, member: &EtcdMember) -> String {
     format!("{}://{}:{CLIENT_PORT}", scheme(cluster.spec.tls.client.mode), host(member))
 }
 
+/// Returns the URL of the Service for clients.
+pub fn client_endpoint(cluster: &EtcdCluster) -> String {
+    let (scheme, namespace) = (scheme(cluster.spec.tls.client.mode), cluster.namespace().unwrap_or_default());
+    format!("{scheme}://{}.{namespace}.svc:{CLIENT_PORT}", client(&cluster.name_any()))
+}
+
 pub fn server_secret(cluster: &str) -> String {
     format!("{cluster}-server-tls")
 }

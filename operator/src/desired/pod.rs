@@ -72,7 +72,10 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     labels.extend(member::labels(&cluster.name_any(), &member.name_any()));
     let mut spec = spec(cluster, member, params);
     let mut annotations = annotations(cluster, params);
-    annotations.insert(label::INTENT.to_owned(), hash(cluster, &spec, &annotations));
+    let mut without_resources = spec.clone();
+    without_resources.containers.iter_mut().take(1).for_each(|server| server.resources = None);
+    let hashes = [(label::INTENT, &spec), (label::RESIZABLE, &without_resources)];
+    annotations.extend(hashes.map(|(key, spec)| (key.to_owned(), hash(cluster, spec, &annotations))));
     // Add the certificates annotation after hashing the pod spec. A changed hash would restart the member, which is
     // needless because members hot-reload certificates.
     annotations.extend(params.certificates_hash.map(|hash| (label::CERTIFICATES.to_owned(), hash.to_owned())));
@@ -81,6 +84,7 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     }
     if member.spec.begins == Begins::Forming {
         annotations.insert(label::STATE.to_owned(), NEW.to_owned());
+        annotations.extend(auto_bootstrap_hash(cluster).map(|hash| (label::AUTO_BOOTSTRAP.to_owned(), hash)));
     }
     // Add the bootstrap variables, such as `ETCD_INITIAL_CLUSTER`, after hashing the pod spec. They matter only at the
     // first start, so changing them must not restart the member.
@@ -105,6 +109,11 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
         fetch::add_init_container(&mut pod, command, worker, params.worker_image);
     }
     pod
+}
+
+/// Returns the value of the annotation [`label::AUTO_BOOTSTRAP`].
+pub fn auto_bootstrap_hash(cluster: &EtcdCluster) -> Option<String> {
+    Some(digest::short(serde_json::to_string(cluster.spec.auto_bootstrap()?).ok()?))
 }
 
 /// Adds the init container that runs `revert`. It isn't part of the pod hash, so no member restarts to get rid of it.
@@ -236,6 +245,7 @@ fn spec(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -> P
         termination_grace_period_seconds: Some(template.termination_grace_period_seconds),
         image_pull_secrets: (!cluster.spec.image_pull_secrets.is_empty())
             .then(|| cluster.spec.image_pull_secrets.clone()),
+        service_account_name: template.service_account_name.clone(),
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         restart_policy: Some("Always".to_owned()),
@@ -341,7 +351,10 @@ fn mounts(cluster: &EtcdCluster, params: &PodParams<'_>) -> Vec<VolumeMount> {
     let secrets = secrets(cluster, params)
         .into_iter()
         .map(|(volume, _)| VolumeMount { read_only: Some(true), ..mount(volume, flags::mount_dir(volume)) });
-    std::iter::once(mount("data", DATA_MOUNT.to_owned())).chain(secrets).collect()
+    std::iter::once(mount("data", DATA_MOUNT.to_owned()))
+        .chain(secrets)
+        .chain(cluster.spec.pod_template.volume_mounts.clone())
+        .collect()
 }
 
 /// Returns a security context without any privileges.

@@ -7,16 +7,24 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Resource, ResourceExt};
 
-use super::{member, name, quantity};
+use super::{inherited, member, name, quantity, requested_storage};
 use crate::crd::label;
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdMember, EtcdRestore};
 
 /// Returns a PVC's owner references: the EtcdCluster if `reclaim.onDelete` is `Delete`. Otherwise there are none, so
 /// the PVC outlives its member and the cluster.
+///
+/// With `bootstrap.auto`, the cluster also owns it until it has formed. Otherwise a recreated cluster would start from
+/// an empty PVC.
 pub fn owners(cluster: &EtcdCluster) -> Vec<OwnerReference> {
     let owner = || cluster.owner_ref(&());
-    (cluster.spec.storage.reclaim.on_delete == Policy::Delete).then(owner).flatten().into_iter().collect()
+    let is_unformed = cluster.spec.auto_bootstrap().is_some() && cluster.formed_id().is_none();
+    (cluster.spec.storage.reclaim.on_delete == Policy::Delete || is_unformed)
+        .then(owner)
+        .flatten()
+        .into_iter()
+        .collect()
 }
 
 /// A label that PVCs must not have: Argo CD prunes ownerless objects that carry it.
@@ -49,26 +57,37 @@ pub fn has_finalizer(pvc: &PersistentVolumeClaim) -> bool {
 pub fn size(cluster: &EtcdCluster) -> Quantity {
     let storage = &cluster.spec.storage;
     let present = cluster.status.as_ref().and_then(|status| status.volume_size.clone()).map(Quantity);
-    let grown = present.filter(|_| storage.max_size.is_some());
+    let grown = present
+        .zip(storage.max_size.clone())
+        .map(|(present, limit)| if quantity::bytes(&present) <= quantity::bytes(&limit) { present } else { limit });
     quantity::largest(grown.into_iter().chain([storage.size.clone()])).unwrap_or_else(|| storage.size.clone())
+}
+
+/// Returns the operator's own annotations of a PVC.
+pub fn annotations(cluster: &EtcdCluster, member: &EtcdMember) -> BTreeMap<String, String> {
+    let pairs = [
+        ("argocd.argoproj.io/sync-options", Some("Prune=false".to_owned())),
+        (label::DATA_OF, member.spec.incarnation.clone().or_else(|| cluster.uid())),
+        (label::REQUESTED_STORAGE, Some(requested_storage::annotation(&cluster.spec.storage))),
+    ];
+    pairs.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }
 
 pub fn pvc(cluster: &EtcdCluster, member: &EtcdMember) -> PersistentVolumeClaim {
     let storage = &cluster.spec.storage;
     let mut labels = member::labels(&cluster.name_any(), &member.name_any());
     labels.remove(INSTANCE_LABEL);
-    let keep = ("argocd.argoproj.io/sync-options".to_owned(), "Prune=false".to_owned());
-    let origin = member.spec.incarnation.clone().or_else(|| cluster.uid());
-    let data_of = origin.map(|uid| (label::DATA_OF.to_owned(), uid));
+    let mut metadata = ObjectMeta {
+        name: Some(name::pvc(&member.name_any())),
+        namespace: cluster.namespace(),
+        labels: Some(labels),
+        annotations: Some(annotations(cluster, member)),
+        owner_references: Some(owners(cluster)).filter(|owners| !owners.is_empty()),
+        ..ObjectMeta::default()
+    };
+    inherited::add(cluster, &mut metadata);
     PersistentVolumeClaim {
-        metadata: ObjectMeta {
-            name: Some(name::pvc(&member.name_any())),
-            namespace: cluster.namespace(),
-            labels: Some(labels),
-            annotations: Some(std::iter::once(keep).chain(data_of).collect()),
-            owner_references: Some(owners(cluster)).filter(|owners| !owners.is_empty()),
-            ..ObjectMeta::default()
-        },
+        metadata,
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
             storage_class_name: storage.storage_class_name.clone(),

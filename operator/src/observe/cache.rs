@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::ready;
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -18,7 +18,7 @@ use super::decode::Decoded;
 use super::faults::WatchFaults;
 use super::kubernetes::{ClusterObjects, group_by_member};
 use crate::crd::label;
-use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore, EtcdUser};
 use crate::kubernetes::apply::NamespacedObject;
 
 /// Caches of the objects that the operator manages, and of EtcdBackups and EtcdRestores.
@@ -31,6 +31,8 @@ pub struct Caches {
     pub pdbs: Store<PodDisruptionBudget>,
     pub backups: Store<EtcdBackup>,
     pub restores: Store<EtcdRestore>,
+    /// Its CRD is optional, so this cache may never sync.
+    pub users: Store<EtcdUser>,
     /// Undecodable objects and failing watches, including those of the EtcdCluster and EtcdBackupSchedule caches.
     pub faults: Arc<WatchFaults>,
 }
@@ -39,6 +41,11 @@ impl Caches {
     /// Returns the EtcdRestores that replace all data of their clusters.
     pub fn full_restores(&self) -> Vec<Arc<EtcdRestore>> {
         self.restores.state().into_iter().filter(|restore| restore.is_full()).collect()
+    }
+
+    /// Returns `None` until the cache has synced.
+    pub fn users(&self) -> Option<Vec<Arc<EtcdUser>>> {
+        self.users.wait_until_ready().now_or_never()?.ok().map(|()| self.users.state())
     }
 
     /// Returns the members of a cluster, with their pods and PVCs.

@@ -17,6 +17,7 @@ pub mod members;
 pub mod named;
 pub mod pod;
 pub mod saved;
+pub mod secret_versions;
 pub mod secrets;
 pub mod source;
 pub mod world;

@@ -66,8 +66,9 @@ impl SecretCache {
 /// Returns the names of the Secrets that the operator writes, and of those from which it copies certificates.
 fn names(cluster: &EtcdCluster) -> Vec<String> {
     let mut names = vec![name::ca_secret(&cluster.name_any())];
-    // The login Secret is cached only to notice when it needs adoption.
-    names.extend(auth::is_managed(cluster).then(|| name::login_secret(&cluster.name_any())));
+    // The password Secrets are cached only for their metadata.
+    let passwords = [name::login_secret, name::root_secret].map(|name| name(&cluster.name_any()));
+    names.extend(passwords.into_iter().filter(|_| auth::is_managed(cluster)));
     // Include the Secrets even if client or peer TLS is disabled, because members may still be switching.
     for kind in [CertKind::Server, CertKind::Client, CertKind::Peer] {
         names.push(contents::secret(cluster, kind));

@@ -6,10 +6,10 @@ use kube::api::Api;
 
 use super::decode::Decoded;
 use super::{Member, named};
-use crate::crd::bootstrap::{Migrate, Origin};
+use crate::crd::bootstrap::Migrate;
 use crate::crd::member::Begins;
 use crate::crd::store::{Encryption, Store};
-use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore, Origin};
 use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource, SourceEtcd};
 
 /// Returns the source of the first member's data. The source is needed only until the first member has served; after
@@ -26,7 +26,9 @@ pub async fn resolve(
     }
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
     let requested = restore.and_then(|restore| restore.spec.origin.as_ref());
-    let origin = match (requested.or(cluster.spec.origin()), cluster.spec.migrate()) {
+    let auto = cluster.spec.auto_bootstrap().filter(|_| requested.is_none());
+    let auto_origin = auto.map(|auto| auto.origin());
+    let origin = match (requested.or(cluster.spec.origin()).or(auto_origin.as_ref()), cluster.spec.migrate()) {
         (Some(origin), _) => origin,
         (None, Some(migrate)) => {
             let secrets = [("bootstrap.migrate.tlsSecret", migrate.tls_secret.as_deref(), &["ca.crt"][..])];
@@ -39,7 +41,8 @@ pub async fn resolve(
     };
     let backup = find_backup(client, &namespace, origin, restore).await?;
     Ok(match RestoreSource::from_origin(origin, cluster, backup.as_ref()) {
-        Ok(source) => {
+        Ok(mut source) => {
+            (source.allows_empty, source.cluster_id) = (auto.is_some(), auto.and_then(|auto| auto.cluster_id.clone()));
             match missing_reference(client, &source.namespace, &source.store, source.encryption.as_ref()).await? {
                 Some(missing) => BootstrapSource::Missing(MissingSource::pending(missing)),
                 None => BootstrapSource::Backup(Box::new(source)),

@@ -1,6 +1,6 @@
 //! The observed state of a cluster: the planner's only input.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -41,6 +41,8 @@ pub struct World {
     pub stale_members: Vec<String>,
     /// PVCs left by an earlier cluster of the same name. Empty once this cluster has formed.
     pub retained_pvcs: Vec<PersistentVolumeClaim>,
+    /// The known zones by member name. Empty unless there are more members than desired.
+    pub zones: BTreeMap<String, String>,
     pub fleet: Fleet,
     /// Whether a backup of the cluster is being taken.
     pub is_backup_running: bool,
@@ -166,6 +168,17 @@ impl World {
     /// Returns the leader priority that `spec.policy` gives a member, or the server's default.
     pub fn leader_priority(&self, entry: &MemberEntry) -> i32 {
         self.cluster.policy().and_then(|(_, managed)| managed.leader_priorities.get(&entry.name).copied()).unwrap_or(1)
+    }
+
+    /// Returns the report of the init container that restored the first member's data.
+    pub fn restore_report(&self) -> Option<serde_json::Value> {
+        let output = self.members.iter().filter_map(|member| member.pod.as_ref()).find_map(pod::fetch_message)?;
+        let report: serde_json::Value = output.lines().rev().find_map(|line| serde_json::from_str(line).ok())?;
+        report.get("restored").cloned()
+    }
+
+    pub fn restore_warning(&self) -> Option<String> {
+        Some(self.restore_report()?.get("warning")?.as_str()?.to_owned())
     }
 
     pub fn has_volumes(&self) -> bool {

@@ -1,8 +1,12 @@
 //! Finds the zones in which members run.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Api, Client, ResourceExt};
 
+use super::Member;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::pod::ZONE_LABEL;
 use crate::kubernetes::api_error::format_error;
 
@@ -29,4 +33,16 @@ pub async fn read(client: &Client, pod: Option<&Pod>) -> Zone {
         },
         Err(error) => Zone::Unknown(format!("the operator can't get node {node}: {}", format_error(&error))),
     }
+}
+
+/// Returns the known zones by member name, if there are more members than desired.
+pub async fn before_scale_down(client: &Client, cluster: &EtcdCluster, members: &[Member]) -> BTreeMap<String, String> {
+    let has_surplus = usize::try_from(cluster.spec.replicas).is_ok_and(|wanted| (1..members.len()).contains(&wanted));
+    let mut zones = BTreeMap::new();
+    for member in members.iter().filter(|_| has_surplus) {
+        if let Zone::Known(zone) = read(client, member.pod.as_ref()).await {
+            zones.insert(member.name(), zone);
+        }
+    }
+    zones
 }

@@ -8,6 +8,7 @@ use std::fmt;
 use quorate_format::prefix_end;
 
 use crate::crd::auth::{Access, Auth, AuthPermission, AuthStatus, AuthUserStatus, ROOT};
+use crate::desired::user::ACCOUNT_PREFIX;
 use crate::observe::members::auth::{Accounts, KeyRange, Password, Permissions, Plaintext};
 
 /// Value of `status.auth.users[].password` for a user without a password.
@@ -19,6 +20,15 @@ pub struct DeclaredAccounts {
     pub roles: BTreeMap<String, Permissions>,
     /// All declared users, and `root`.
     pub users: BTreeMap<String, User>,
+    /// Whether the accounts of all EtcdUsers are included.
+    pub has_user_resources: bool,
+}
+
+impl DeclaredAccounts {
+    /// Returns whether to delete an undeclared user or role. `is_known` tells whether the operator has created it.
+    fn is_surplus(&self, name: &str, is_known: bool) -> bool {
+        if name.starts_with(ACCOUNT_PREFIX) { self.has_user_resources } else { is_known }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -69,11 +79,11 @@ pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus,
     for (name, user) in &wanted.users {
         user_changes(name, user, actual, known, fallback, &mut changes, &mut surplus);
     }
-    let undeclared = known.users.iter().map(|user| &user.name).filter(|name| !wanted.users.contains_key(*name));
-    let users = undeclared.filter(|name| actual.users.contains_key(*name) && *name != ROOT);
+    let users = actual.users.keys().filter(|name| *name != ROOT && !wanted.users.contains_key(*name));
+    let users = users.filter(|name| wanted.is_surplus(name, known.users.iter().any(|user| user.name == **name)));
     surplus.extend(users.map(|user| Change::DeleteUser { user: user.clone() }));
-    let undeclared = known.roles.iter().filter(|role| !wanted.roles.contains_key(*role));
-    let roles = undeclared.filter(|role| actual.roles.contains_key(*role) && *role != ROOT);
+    let roles = actual.roles.keys().filter(|role| *role != ROOT && !wanted.roles.contains_key(*role));
+    let roles = roles.filter(|role| wanted.is_surplus(role, known.roles.contains(role)));
     surplus.extend(roles.map(|role| Change::DeleteRole { role: role.clone() }));
     changes.extend(surplus);
     // Change root's password after the rest, because that revokes the operator's own auth token.
@@ -202,8 +212,8 @@ pub fn record_change(status: &mut AuthStatus, change: &Change) {
 
 /// Removes undeclared users and roles from the status, after all changes were made.
 pub fn prune_status(status: &mut AuthStatus, wanted: &DeclaredAccounts) {
-    status.users.retain(|user| wanted.users.contains_key(&user.name));
-    status.roles.retain(|role| wanted.roles.contains_key(role));
+    status.users.retain(|user| wanted.users.contains_key(&user.name) || !wanted.is_surplus(&user.name, true));
+    status.roles.retain(|role| wanted.roles.contains_key(role) || !wanted.is_surplus(role, true));
 }
 
 /// Returns the roles and users that the spec declares. `password` looks up a key of a Secret.
@@ -227,7 +237,11 @@ pub fn declared_accounts(
     });
     let root =
         User { password: password(root_secret, crate::crd::auth::PASSWORD), roles: BTreeSet::from([ROOT.to_owned()]) };
-    DeclaredAccounts { roles: roles.collect(), users: users.chain([(ROOT.to_owned(), root)]).collect() }
+    DeclaredAccounts {
+        roles: roles.collect(),
+        users: users.chain([(ROOT.to_owned(), root)]).collect(),
+        has_user_resources: false,
+    }
 }
 
 fn range(permission: &AuthPermission) -> KeyRange {
@@ -522,5 +536,18 @@ mod tests {
         let change =
             Change::AddUser { user: "app".to_owned(), password: Some(Plaintext("secret".to_owned())), source: None };
         assert!(!format!("{change} {change:?}").contains("secret"));
+    }
+
+    #[test]
+    fn account_without_its_resource_is_deleted_only_if_the_resources_are_known() {
+        let mut wanted = declared_accounts(&Auth::default(), "root", |_, _| Password::Missing(String::new()));
+        let users = ["etcduser/a/b/c", "manual"].map(|name| (name.to_owned(), BTreeSet::new()));
+        let actual = Accounts { is_enabled: true, users: users.into(), ..Accounts::default() };
+        for (has_user_resources, expected) in [(false, vec![]), (true, vec!["user etcduser/a/b/c deleted"])] {
+            wanted.has_user_resources = has_user_resources;
+            let all = changes(&wanted, &actual, &AuthStatus::default(), &Plaintext(String::new()));
+            let deletions = all.iter().filter(|change| matches!(change, Change::DeleteUser { .. }));
+            assert_eq!(deletions.map(Change::to_string).collect::<Vec<_>>(), expected);
+        }
     }
 }

@@ -20,6 +20,7 @@ pub mod recovery;
 pub mod rollout;
 pub mod step;
 pub mod storage;
+pub mod user;
 pub mod warnings;
 
 pub use membership::next;

@@ -121,7 +121,7 @@ pub(crate) mod tests {
     #[test]
     fn unreconciled_resource_is_not_ready() {
         let mut kinds = 0;
-        for (file, crd) in crd::definitions() {
+        for (file, crd) in crd::v1alpha1::definitions() {
             let crd = json!(crd);
             let status = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"];
             if !status.is_null() {
@@ -129,7 +129,7 @@ pub(crate) mod tests {
                 kinds += 1;
             }
         }
-        assert_eq!((kinds, kstatus(Some(1), &Value::Null)), (4, "Current"));
+        assert_eq!((kinds, kstatus(Some(1), &Value::Null)), (5, "Current"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The planner's output: the next step, and a summary for the status.
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::crd::condition::Reason;
@@ -80,6 +80,13 @@ pub enum Step {
         pod: String,
         uid: String,
     },
+    /// Changes the server's CPU and memory in place. `hash` is the pod's spec hash afterwards.
+    ResizePod {
+        pod: String,
+        uid: String,
+        resources: Box<ResourceRequirements>,
+        hash: String,
+    },
     DeletePvc {
         pvc: String,
         uid: String,
@@ -135,6 +142,7 @@ impl Step {
             Self::UpdatePeerUrl { .. } => "Update",
             Self::RemoveMember { .. } => "Remove",
             Self::DeletePod { .. } => "DeletePod",
+            Self::ResizePod { .. } => "ResizePod",
             Self::DeletePvc { .. } => "DeleteVolume",
             Self::ExpandPvc { .. } => "GrowVolume",
             Self::RaiseQuota { .. } => "RaiseQuota",
@@ -166,7 +174,7 @@ impl Step {
             | Self::DeleteMember { member } => Some(member),
             Self::RemoveMember { member, .. } => member.as_deref(),
             // A pod has the same name as its member.
-            Self::DeletePod { pod, .. } => Some(pod),
+            Self::DeletePod { pod, .. } | Self::ResizePod { pod, .. } => Some(pod),
             Self::CutOver
             | Self::FinalizeTakeover
             | Self::TransferLeadership { .. }

@@ -3,7 +3,6 @@
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kube::ResourceExt;
 
-use super::recovery::restore_request::pitr_auth_warning;
 use super::step::{Decision, Step};
 use crate::crd::condition;
 use crate::crd::v1alpha1::EtcdClusterStatus;
@@ -31,10 +30,9 @@ pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
         );
         found.push(("KeptVolumes", note));
     }
-    if let Some(warning) =
-        cluster.spec.origin().map(pitr_auth_warning).filter(|warning| is_bootstrapping && !warning.is_empty())
-    {
-        found.push(("PointInTime", format!("the keys are restored to the selected point{warning}")));
+    let status = cluster.status.as_ref();
+    if let Some(warning) = world.restore_warning().filter(|_| status.is_none_or(|one| one.restore_warning.is_none())) {
+        found.push(("PointInTime", warning));
     }
     found
 }

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
+use super::user::Users;
 use super::{Context, patch_status};
 use crate::certificates::rotation;
 use crate::crd::auth::{AuthStatus, ROOT};
@@ -30,7 +31,7 @@ use crate::observe::world::AuthOutcome;
 use crate::observe::{EtcdState, World, named};
 use crate::plan::auth::{self, Change, DeclaredAccounts};
 use crate::plan::recovery::migrate;
-use crate::{act, digest};
+use crate::{act, digest, plan};
 
 /// Length of a generated password. It has 190 bits of randomness.
 const PASSWORD_LENGTH: usize = 32;
@@ -45,18 +46,19 @@ pub struct AuthChecks {
 
 struct AuthCheck {
     at: Instant,
-    generation: Option<i64>,
+    /// The cluster's generation, and the digest of its EtcdUsers.
+    inputs: (Option<i64>, String),
     /// Digest of the declared users and roles and of etcd's auth revision, set if the check found nothing to change.
     /// While it stays the same, later checks skip reading users and roles from etcd.
     synced_digest: Option<String>,
 }
 
 impl AuthChecks {
-    fn is_due(&self, cluster: &EtcdCluster) -> bool {
-        let last = self.last.lock();
-        let is_fresh =
-            |check: &AuthCheck| check.at.elapsed() < CHECK_INTERVAL && check.generation == cluster.metadata.generation;
-        !(is_ready(cluster) && last.get(&cluster.uid().unwrap_or_default()).is_some_and(is_fresh))
+    fn is_due(&self, cluster: &EtcdCluster, users: &Users) -> bool {
+        let (last, inputs) = (self.last.lock(), (cluster.metadata.generation, users.digest()));
+        let is_fresh = |check: &AuthCheck| check.at.elapsed() < CHECK_INTERVAL && check.inputs == inputs;
+        users.has_pending()
+            || !(is_ready(cluster) && last.get(&cluster.uid().unwrap_or_default()).is_some_and(is_fresh))
     }
 
     fn is_in_sync(&self, cluster: &EtcdCluster, key: &str) -> bool {
@@ -65,8 +67,9 @@ impl AuthChecks {
         check.is_some_and(|check| check.synced_digest.as_deref() == Some(key))
     }
 
-    fn record_check(&self, cluster: &EtcdCluster, synced_digest: Option<String>) {
-        let check = AuthCheck { at: Instant::now(), generation: cluster.metadata.generation, synced_digest };
+    fn record_check(&self, cluster: &EtcdCluster, users: &Users, synced_digest: Option<String>) {
+        let check =
+            AuthCheck { at: Instant::now(), inputs: (cluster.metadata.generation, users.digest()), synced_digest };
         self.last.lock().insert(cluster.uid().unwrap_or_default(), check);
     }
 
@@ -85,6 +88,7 @@ fn is_ready(cluster: &EtcdCluster) -> bool {
 /// change, the result reports that, and the reconcile continues.
 pub async fn reconcile(
     world: &World,
+    users: &Users,
     connections: &Connections,
     passwords: &RootPasswords,
     context: &Context,
@@ -94,13 +98,13 @@ pub async fn reconcile(
         return Ok(None);
     }
     let known = cluster.status.as_ref().and_then(|status| status.auth.clone()).unwrap_or_default();
-    let outcome = match sync(world, connections, passwords, context, known.clone()).await {
+    let outcome = match sync(world, users, connections, passwords, context, known.clone()).await {
         Ok(outcome) => outcome,
         Err(act::ObjectsError::Kubernetes(error)) if !act::is_rejection(&error) => return Err(error),
         Err(error) => Some(AuthOutcome::new(known, Reason::AuthRefused, act::format_error(&error))),
     };
     if outcome.as_ref().is_some_and(|outcome| !outcome.is_ready) {
-        context.auth.record_check(cluster, None);
+        context.auth.record_check(cluster, users, None);
     }
     Ok(outcome)
 }
@@ -116,6 +120,7 @@ pub fn blocks_steps(world: &World) -> bool {
 
 async fn sync(
     world: &World,
+    users: &Users,
     connections: &Connections,
     passwords: &RootPasswords,
     context: &Context,
@@ -129,14 +134,16 @@ async fn sync(
     };
     let EtcdState::Available(view) = &world.etcd else { return Ok(None) };
     // Restored data has old passwords, which must not stay valid until the next periodic check.
-    let is_due = context.auth.is_due(cluster) || known.cluster_id != Some(format!("{:x}", view.cluster_id));
+    let is_due = context.auth.is_due(cluster, users) || known.cluster_id != Some(format!("{:x}", view.cluster_id));
     // A restore puts the current root password into its data, so the password must not change in the meantime.
     if !is_due || password.is_some() && is_being_replaced(cluster, view.cluster_id, context) {
         return Ok(None);
     }
     let Ok(client) = act::leader_client(Some(view), connections) else { return Ok(None) };
     Ok(Some(match cluster.spec.auth.enabled {
-        true => AuthSync { world, context, client, connections, password }.enable(known, view.cluster_id).await?,
+        true => {
+            AuthSync { world, users, context, client, connections, password }.enable(known, view.cluster_id).await?
+        }
         false => disable(known, client, connections).await,
     }))
 }
@@ -185,6 +192,7 @@ async fn disable(mut status: AuthStatus, leader: &Client, connections: &Connecti
 
 struct AuthSync<'a> {
     world: &'a World,
+    users: &'a Users,
     context: &'a Context,
     client: &'a Client,
     connections: &'a Connections,
@@ -210,8 +218,12 @@ impl AuthSync<'_> {
         }
         let root_secret = root_secret(cluster);
         let secrets = self.secrets(&root_secret).await?;
-        let wanted =
+        let mut wanted =
             auth::declared_accounts(&cluster.spec.auth, &root_secret, |name, key| read_password(&secrets, name, key));
+        // An EtcdUser reports its missing password in its own status.
+        let missing: Vec<String> =
+            wanted.users.iter().filter_map(|(name, user)| missing_password(name, &user.password)).collect();
+        self.users.admitted.iter().for_each(|admitted| plan::user::add_accounts(&mut wanted, admitted));
         let mut status = auth::write_ahead_status(known, &wanted, &root_secret, format!("{cluster_id:x}"));
         let applied = match self.apply_changes(&wanted, &mut status).await {
             Ok(applied) => applied,
@@ -220,8 +232,6 @@ impl AuthSync<'_> {
                 return Ok(AuthOutcome::new(status, Reason::AuthRefused, act::format_error(&error)));
             }
         };
-        let missing: Vec<String> =
-            wanted.users.iter().filter_map(|(name, user)| missing_password(name, &user.password)).collect();
         let is_rejected = match self.connections.login {
             Login::Rejected => true,
             // No Secret had a password. That is harmless only if the operator has just chosen one itself.
@@ -299,7 +309,7 @@ impl AuthSync<'_> {
         let response = self.client.auth_status().await?;
         let key = digest::short(format!("{status:?} {:?} {} {wanted:?}", response.enabled, response.auth_revision));
         if self.context.auth.is_in_sync(cluster, &key) {
-            self.context.auth.record_check(cluster, Some(key));
+            self.context.auth.record_check(cluster, self.users, Some(key));
             return Ok(Vec::new());
         }
         let found = read_accounts(self.client, response.enabled).await?;
@@ -307,7 +317,7 @@ impl AuthSync<'_> {
         let changes = auth::changes(wanted, &found, status, &fallback);
         if changes.is_empty() {
             auth::prune_status(status, wanted);
-            self.context.auth.record_check(cluster, Some(key));
+            self.context.auth.record_check(cluster, self.users, Some(key));
             return Ok(Vec::new());
         }
         self.write_auth_status(status).await?;
@@ -321,7 +331,7 @@ impl AuthSync<'_> {
         }
         tracing::info!(cluster = cluster.name_any(), namespace = cluster.namespace(), "{}", applied.join("; "));
         auth::prune_status(status, wanted);
-        self.context.auth.record_check(cluster, None);
+        self.context.auth.record_check(cluster, self.users, None);
         Ok(applied)
     }
 
@@ -374,7 +384,7 @@ fn missing_password(user: &str, password: &Password) -> Option<String> {
     }
 }
 
-fn random_password() -> String {
+pub(super) fn random_password() -> String {
     Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LENGTH)
 }
 

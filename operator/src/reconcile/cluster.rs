@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{
     Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, migration,
-    policy, refetch, saved, write_cluster_status,
+    policy, refetch, saved, user, write_cluster_status,
 };
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, cert_manager, rotation};
@@ -20,6 +20,7 @@ use crate::crd::backup;
 use crate::crd::status::Phase;
 use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore};
 use crate::desired::name;
+use crate::kubernetes::is_owned_by;
 use crate::observe::kubernetes::ClusterObjects;
 use crate::observe::members::login::RootPasswords;
 use crate::observe::members::probe;
@@ -27,6 +28,7 @@ use crate::observe::members::probe::Connections;
 use crate::observe::saved::{SavedState, new_branch};
 use crate::observe::{self, ActiveRestore, EtcdState, Member, World, decode, source, world};
 use crate::plan::membership::pods;
+use crate::plan::recovery::from_pvcs;
 use crate::plan::storage::offline_expansion;
 use crate::plan::{self, Decision, Step};
 use crate::{events, status};
@@ -89,7 +91,8 @@ async fn execute(
     Observation { mut world, connections, passwords, decision }: Observation,
     context: &Context,
 ) -> Result<Action, Error> {
-    world.auth = auth::reconcile(&world, &connections, &passwords, context).await?;
+    let users = user::admit(&world, context).await?;
+    world.auth = auth::reconcile(&world, &users, &connections, &passwords, context).await?;
     let namespace = world.cluster.namespace().unwrap_or_default();
     let (decision, is_refused) = if world.cluster.spec.paused {
         (decision, false)
@@ -97,14 +100,15 @@ async fn execute(
         ensure(&namespace, &world, decision, context).await?
     };
     let decision = if auth::blocks_steps(&world) { decision.without_step() } else { decision };
-    world.policy_ready = policy::reconcile(&world, &decision, &connections, context).await;
+    world.policy_ready = policy::reconcile(&world, &users, &decision, &connections, context).await;
     report(&world, &decision, context).await?;
+    let has_pending_user = user::report(&users, &world, &decision, context).await;
     match &decision.step {
         Some(step) => {
             log_step(&world.cluster, step, &decision.summary.message);
             execute_step(step, &namespace, &world, &connections, context).await
         }
-        None => Ok(Action::requeue(delay_without_step(&world, &decision, is_refused))),
+        None => Ok(Action::requeue(delay_without_step(&world, &decision, is_refused || has_pending_user))),
     }
 }
 
@@ -171,6 +175,11 @@ async fn ensure(
 ) -> Result<(Decision, bool), Error> {
     let mut refusals = Refusals::default();
     act::ensure_all(&context.client, namespace, world, &context.caches, &mut refusals).await?;
+    for secret in context.secrets.get(&context.client, &world.cluster, false).await? {
+        if is_owned_by(&secret, world.cluster.metadata.uid.as_deref()) {
+            refusals.record(act::sync_inherited(&context.client, &world.cluster, &secret).await)?;
+        }
+    }
     refusals.record(sync_pod_monitor(namespace, world, context).await)?;
     refusals.record(migration::sync_mirror(namespace, world, context).await)?;
     let mut expansion_errors = Refusals::default();
@@ -297,6 +306,7 @@ async fn observe(
     let mut world = World {
         cluster: cluster.clone(),
         new_member_name: new_member_name(cluster, members.iter().chain(&retired)),
+        zones: observe::zone::before_scale_down(&context.client, cluster, &members).await,
         members,
         retired,
         restore: restore.as_deref().and_then(restore_request),
@@ -407,7 +417,7 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     let mut saved = SavedState::new(cluster, &status, context.kubernetes_id().await?);
     saved.members =
         world.members.iter().chain(&world.retired).map(|member| (member.name(), member.object.spec.clone())).collect();
-    if cluster.spec.kept_volumes().is_some() && cluster.formed_id().is_none() {
+    if from_pvcs::is_in_progress(world) {
         // This cluster bootstraps from existing PVCs, which may be clones from a running cluster with the same cluster
         // id. Give its backups their own tag (`branch`), so that the two clusters' backups don't mix.
         saved.branch = Some(new_branch(cluster));

@@ -75,6 +75,7 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         pdbs: cache(Vec::new()),
         backups: cache(Vec::new()),
         restores: cache(Vec::new()),
+        users: cache(Vec::new()),
         faults: Arc::default(),
     };
     Arc::new(Context {
@@ -96,5 +97,6 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         metrics: Arc::default(),
         unwatched: Unwatched::default(),
         auth: AuthChecks::default(),
+        user_secrets: Default::default(),
     })
 }

@@ -36,13 +36,17 @@ pub async fn mirror_status(cluster: &EtcdCluster, context: &Context) -> Option<R
 /// Keeps the mirror's Deployment running until the cut-over.
 pub async fn sync_mirror(namespace: &str, world: &World, context: &Context) -> kube::Result<()> {
     let cluster = &world.cluster;
-    let Some(spec) = cluster.spec.migrate() else { return Ok(()) };
+    let pod = observed::find_pod(&context.caches.pods, namespace, label::MIGRATION, &cluster.name_any());
+    // `bootstrap` may be removed before the mirror has stopped.
+    if cluster.spec.migrate().is_none() && pod.is_none() {
+        return Ok(());
+    }
     let name = deployment::mirror_name(&cluster.name_any());
     let members = world.members.iter().map(|member| member.object.clone()).collect();
     // The mirror writes to the oldest member that has served, because newer ones are more likely to be replaced.
     let target = job::candidates(members, cluster).into_iter().find(|member| member.spec.begins == Begins::Joined);
     let mut wanted = None;
-    if let Some(target) = target.filter(|_| migrate::is_in_progress(cluster)) {
+    if let Some((spec, target)) = cluster.spec.migrate().zip(target).filter(|_| migrate::is_in_progress(cluster)) {
         let source = source::etcd(&context.client, namespace, spec).await?;
         wanted = Some(context.platform.apply(deployment::mirror(cluster, &source, &target, &context.worker_image)));
         let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_LENGTH);
@@ -51,7 +55,6 @@ pub async fn sync_mirror(namespace: &str, world: &World, context: &Context) -> k
             act::ensure(&context.client, namespace, &deployment::token_secret(cluster, &token)).await?;
         }
     }
-    let pod = observed::find_pod(&context.caches.pods, namespace, label::MIGRATION, &cluster.name_any());
     let uid = cluster.uid().unwrap_or_default();
     sync_deployment(context, &uid, namespace, &name, wanted.as_ref(), pod.is_some()).await
 }

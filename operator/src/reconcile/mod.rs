@@ -1,5 +1,5 @@
 //! The reconcilers: [`cluster`], [`backup`], [`schedule`] and [`restore_request`]. Each observes the state, plans the
-//! next action, executes it and updates the status. [`undecodable`] reports resources that can't be decoded and so
+//! next action, executes it and updates the status. [`user`] is part of a cluster's reconcile. [`undecodable`] reports resources that can't be decoded and so
 //! never reach a reconciler.
 
 mod adopt;
@@ -18,6 +18,7 @@ pub mod schedule;
 pub mod undecodable;
 mod undo;
 mod update_gate;
+pub mod user;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use std::time::Duration;
 pub use auth::AuthChecks;
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
-use kube::runtime::reflector::Store;
+use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -37,7 +38,8 @@ use crate::act::{self, NamespacedObject};
 use crate::backoff::Backoffs;
 use crate::certificates::rotation;
 use crate::crd::label;
-use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdClusterStatus, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdClusterStatus, EtcdRestore, EtcdUser};
+use crate::desired::backup::worker;
 use crate::desired::platform::Platform;
 use crate::digest;
 use crate::events::EventPublisher;
@@ -46,6 +48,7 @@ use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::Caches;
 use crate::observe::fleet::Fleet;
+use crate::observe::secret_versions;
 use crate::observe::secrets::SecretCache;
 
 /// Retry interval while the user has to fix an unwatched object, such as a Secret.
@@ -97,6 +100,7 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     pub unwatched: Unwatched,
     pub auth: AuthChecks,
+    pub user_secrets: user::UserSecrets,
 }
 
 impl Context {
@@ -107,6 +111,7 @@ impl Context {
         self.metrics.retain(&clusters);
         self.auth.retain(&clusters);
         self.update_gate.retain(&clusters);
+        self.user_secrets.retain(&uids(&self.caches.users));
         let schedules: HashSet<String> = uids(&self.schedules);
         self.metrics.retain_schedules(&schedules);
         let all: HashSet<String> = [clusters, schedules, uids(&self.caches.backups), uids(&self.caches.restores)]
@@ -128,7 +133,7 @@ impl Context {
     /// Reconciles can't call kube's `wait_until_ready` themselves: each is a separate task, and kube wakes only the
     /// last task that called it. kube's controllers call it too, so this function must run in their task.
     pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
-        let Caches { members, pods, pvcs, services, pdbs, backups, restores, faults: _ } = &self.caches;
+        let Caches { members, pods, pvcs, services, pdbs, backups, restores, users: _, faults: _ } = &self.caches;
         let all = async {
             tokio::try_join!(
                 self.clusters.wait_until_ready(),
@@ -158,6 +163,12 @@ impl Context {
             clusters: self.clusters.state(),
             just_started: HashSet::new(),
         }
+    }
+
+    /// Returns the cluster that reconciles this user.
+    pub fn cluster_of(&self, user: &EtcdUser) -> Option<Arc<EtcdCluster>> {
+        let reference = ObjectRef::new(&user.spec.cluster_name).within(&user.cluster_namespace());
+        self.clusters.get(&reference).filter(|cluster| crate::plan::user::belongs_to(cluster, user))
     }
 
     fn cluster(&self, namespace: &str, name: &str) -> Option<Arc<EtcdCluster>> {
@@ -235,7 +246,7 @@ fn null_removed_fields(before: &Value, after: &mut Value) {
 }
 
 /// Creates, updates or deletes a Deployment. If the desired Deployment is unchanged, it is only resynced periodically.
-/// `uid` identifies its owner.
+/// `uid` identifies its owner. A change of a Secret that its pod reads at startup restarts the pod.
 async fn sync_deployment(
     context: &Context,
     uid: &str,
@@ -244,12 +255,18 @@ async fn sync_deployment(
     wanted: Option<&Deployment>,
     has_pod: bool,
 ) -> kube::Result<()> {
+    let mut wanted = wanted.cloned();
+    if let Some(template) = wanted.as_mut().and_then(|wanted| Some(&mut wanted.spec.as_mut()?.template)) {
+        let versions = secret_versions::hash(&context.client, namespace, worker::startup_secrets(template)).await?;
+        let annotations = template.metadata.get_or_insert_default().annotations.get_or_insert_default();
+        annotations.insert(label::SECRET_VERSIONS.to_owned(), versions);
+    }
     let hash = digest::short(json!(wanted).to_string());
     if has_pod == wanted.is_some() && !context.unwatched.is_due(uid, "Deployment", &hash) {
         return Ok(());
     }
     let api: Api<Deployment> = Api::namespaced(context.client.clone(), namespace);
-    match wanted {
+    match &wanted {
         Some(wanted) => {
             act::apply(&context.client, namespace, wanted).await?;
         }

@@ -9,17 +9,19 @@ use kube::runtime::events::EventType;
 use quorate_proto::policy::GetResponse;
 use serde_json::json;
 
+use super::user::Users;
 use super::{Context, refetch, write_status};
 use crate::crd::condition::POLICY_READY;
 use crate::crd::policy::{ManagedRules, Rules};
 use crate::crd::v1alpha1::EtcdCluster;
+use crate::desired::user::ACCOUNT_PREFIX;
 use crate::etcd_client::{self, Client};
 use crate::observe::members::probe::Connections;
 use crate::observe::zone::{self, Zone};
 use crate::observe::{EtcdState, World};
 use crate::plan::policy::{self, PolicyDecision};
 use crate::plan::recovery::migrate;
-use crate::plan::{Decision, readiness};
+use crate::plan::{self, Decision, readiness};
 use crate::{act, events};
 
 /// Bounds the delay of the next reconcile, which may have a member to repair.
@@ -55,11 +57,12 @@ impl Error {
 /// condition and no request.
 pub(super) async fn reconcile(
     world: &World,
+    users: &Users,
     decision: &Decision,
     connections: &Connections,
     context: &Context,
 ) -> Option<Condition> {
-    world.cluster.policy()?;
+    declared(&world.cluster, users)?;
     let before = world.cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     let generation = world.cluster.metadata.generation;
     let condition = |what: (&str, &str, &str)| readiness::condition(before, POLICY_READY, what, generation, world.now);
@@ -69,11 +72,24 @@ pub(super) async fn reconcile(
             "spec.policy is checked once a quorum responds, and no pause, step, restore or migration is under way";
         return Some(current.cloned().unwrap_or_else(|| condition(("Unknown", "PolicyPending", message))));
     };
-    let result = tokio::time::timeout(SYNC_TIMEOUT, sync(world, client, context)).await;
+    let result = tokio::time::timeout(SYNC_TIMEOUT, sync(world, users, client, context)).await;
     Some(match result.unwrap_or(Err(Error::Timeout)) {
         Ok(()) => condition(("True", "PolicyAsDeclared", "quotas, user limits and leader priorities are as declared")),
         Err(error) => condition(("False", error.reason(), &act::format_error(&error))),
     })
+}
+
+/// Like [`EtcdCluster::policy`], with the rules of the EtcdUsers. Returns `None` while some of those may be unknown.
+fn declared(cluster: &EtcdCluster, users: &Users) -> Option<(Rules, ManagedRules)> {
+    let status = cluster.status.as_ref();
+    let mut accounts = status.and_then(|status| status.auth.as_ref()).into_iter().flat_map(|auth| &auth.users);
+    if users.admitted.is_none() && accounts.any(|account| account.name.starts_with(ACCOUNT_PREFIX)) {
+        return None;
+    }
+    let is_absent = cluster.spec.policy.is_none() && status.is_none_or(|status| status.policy.is_none());
+    let (mut rules, managed) = if is_absent { Default::default() } else { cluster.policy()? };
+    plan::user::add_rules(&mut rules, users.admitted.iter().flatten().map(|admitted| &admitted.user));
+    (!is_absent || rules != Rules::default()).then_some((rules, managed))
 }
 
 /// Returns a connection if rules may change now. Steps go first, and a quota must not refuse a migration's writes.
@@ -83,9 +99,9 @@ fn idle_client<'a>(world: &World, decision: &Decision, connections: &'a Connecti
     act::leader_client(Some(view), connections).ok().filter(|_| !is_busy && !world.cluster.spec.paused)
 }
 
-async fn sync(world: &World, client: &Client, context: &Context) -> Result<(), Error> {
+async fn sync(world: &World, users: &Users, client: &Client, context: &Context) -> Result<(), Error> {
     let Some(cluster) = refetch(&context.client, &world.cluster).await? else { return Ok(()) };
-    let Some((rules, mut recorded)) = cluster.policy() else { return Ok(()) };
+    let Some((rules, mut recorded)) = declared(&cluster, users) else { return Ok(()) };
     let found = match client.policy().await? {
         Some(found) => found,
         None if rules == Rules::default() => GetResponse::default(),

@@ -1,5 +1,6 @@
 //! Reconciles an `EtcdBackupSchedule`. It creates EtcdBackups when they are due, and runs the PITR recorder.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -14,10 +15,11 @@ use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, backups_o
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
 use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
-use crate::observe::{follower as observed, source};
+use crate::desired::backup::worker::{self, BackupCommand};
+use crate::observe::{follower as observed, pod, secret_versions, source};
 use crate::plan::backup::REFERENCE_MISSING;
 use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision};
-use crate::{act, events};
+use crate::{act, digest, events};
 
 pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>) -> Result<Action, Error> {
     if schedule.metadata.deletion_timestamp.is_some() || !context.caches_synced().await {
@@ -30,6 +32,8 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         write_and_save(&context, &schedule, schedule.status.as_ref(), &schedule::restored(saved)).await?;
         return Ok(Action::requeue(STEP_DELAY));
     }
+    // The alert must also fire if every reconcile fails from here on.
+    context.metrics.record_schedule(&schedule, &schedule.status.clone().unwrap_or_default(), None);
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
     // A failure to create the PITR recorder or a restore drill must not block backups.
     let recorder = match sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await {
@@ -48,6 +52,8 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         schedule: &schedule,
         blocker: blocked_reason(&schedule, cluster.as_deref(), &namespace, &context).await?,
         cluster_id: cluster.as_deref().and_then(EtcdCluster::formed_id).map(|id| format!("{id:x}")),
+        auto_since: cluster.as_deref().and_then(|one| Some(one.spec.auto_bootstrap().and(one.creation_timestamp())?.0)),
+        settings_hash: settings_hash(&schedule, &namespace, &context).await?,
         backups,
         recorder,
         drill,
@@ -115,10 +121,18 @@ async fn sync_recorder(
     let uid = schedule.uid().unwrap_or_default();
     let deployment = deployment::recorder_name(&name);
     sync_deployment(context, &uid, namespace, &deployment, wanted.as_ref(), pod.is_some()).await?;
-    Ok(match (wanted, pod) {
-        (Some(_), Some(pod)) => Some(observed::status(&pod).await),
-        _ => None,
-    })
+    let Some(pod) = wanted.and(pod) else { return Ok(None) };
+    Ok(Some(observed::status(&pod).await.map_err(|why| pod::blocked_reason(&pod).unwrap_or(why))))
+}
+
+async fn settings_hash(schedule: &EtcdBackupSchedule, namespace: &str, context: &Context) -> kube::Result<String> {
+    let spec = &schedule.spec;
+    let mut command = BackupCommand::default();
+    command.store(&spec.store, namespace, &spec.cluster_name);
+    command.identity(spec.encryption.as_ref());
+    let pod = command.pod(command.container("", &spec.worker), &spec.worker, BTreeMap::new());
+    let secrets = secret_versions::hash(&context.client, namespace, worker::startup_secrets(&pod)).await?;
+    Ok(digest::short(format!("{:?} {secrets}", schedule.metadata.generation)))
 }
 
 async fn blocked_reason(

@@ -38,6 +38,11 @@ spec:
     - jsonPath: .status.nextTime
       name: Next
       type: string
+    - description: The newest state that can be restored
+      jsonPath: .status.recoveryPoint
+      name: Recovery-Point
+      priority: 1
+      type: date
     - jsonPath: .status.message
       name: Message
       priority: 1
@@ -109,7 +114,9 @@ spec:
                 type: integer
               immediate:
                 default: false
-                description: Whether to take a first backup as soon as the schedule is created.
+                description: |-
+                  Whether to take a first backup as soon as the schedule is created. With `recorder`, or for a cluster with
+                  `bootstrap.auto`, there always is one.
                 type: boolean
               recorder:
                 description: |-
@@ -716,6 +723,11 @@ spec:
                 required:
                 - phase
                 type: object
+              recoveryPoint:
+                description: 'Time of the newest state that can be restored: the last backup or, to the minute, the last recorded change.'
+                format: date-time
+                nullable: true
+                type: string
               rehearsal:
                 description: The last restore drill.
                 nullable: true
@@ -758,6 +770,10 @@ spec:
                 - phase
                 - started
                 type: object
+              settingsHash:
+                description: Hash of the spec's and the Secrets' versions. If it changes after a failure, a backup starts at once.
+                nullable: true
+                type: string
               storedSize:
                 description: Total size of all backups in the store.
                 nullable: true

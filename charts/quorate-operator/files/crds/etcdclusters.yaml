@@ -58,6 +58,34 @@ spec:
               Desired state of an etcd cluster. The operator bootstraps it with one member, then adds and removes members one at a
               time.
             properties:
+              allowedNamespaces:
+                description: Other namespaces whose EtcdUsers may use this cluster, each with its prefixes. Removing one revokes its access.
+                items:
+                  description: A namespace whose EtcdUsers may use a cluster.
+                  properties:
+                    name:
+                      description: Name of the namespace.
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    prefixes:
+                      description: Each prefix of its EtcdUsers must begin with one of these.
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 16
+                      minItems: 1
+                      type: array
+                  required:
+                  - name
+                  - prefixes
+                  type: object
+                maxItems: 500
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               auth:
                 default:
                   enabled: false
@@ -191,241 +219,25 @@ spec:
                 - message: 'auth.users: a role that a user has must be declared in auth.roles, or be root'
                   rule: '!has(self.users) || self.users.all(user, !has(user.roles) || user.roles.all(role, role == ''root'' || (has(self.roles) && self.roles.exists(declared, declared.name == role))))'
               bootstrap:
-                description: Starts the cluster from existing data, or spans it across several Kubernetes clusters. Immutable.
+                description: |-
+                  Starts the cluster from existing data, or spans it across several Kubernetes clusters. Once the cluster has
+                  formed, it can be removed or replaced by `auto`, except for `spanning`.
                 nullable: true
                 properties:
-                  migrate:
+                  auto:
                     description: |-
-                      Migrates from a running etcd. Its data and all later writes are replicated to this cluster until `cutOver` is
-                      set.
+                      Starts from retained PVCs if there are any, else from the latest state in a backup store, else empty. So one
+                      manifest serves on the first day and after a disaster.
                     nullable: true
                     properties:
-                      endpoints:
-                        description: Client URLs of the source etcd's members, such as `https://10.0.0.1:2379`.
-                        items:
-                          maxLength: 255
-                          pattern: ^https?://[^/]+:[0-9]{1,5}$
-                          type: string
-                        maxItems: 16
-                        minItems: 1
-                        type: array
-                      tlsSecret:
+                      clusterId:
                         description: |-
-                          Secret with `ca.crt` for connections to the source etcd, and optionally a client certificate in `tls.crt` and
-                          `tls.key`.
-                        maxLength: 253
-                        minLength: 1
+                          ID of the cluster to restore, in hexadecimal. Needed only if the status reports that the store is ambiguous.
+                          Remove it afterwards, because the restored cluster has a new ID.
+                        maxLength: 16
                         nullable: true
+                        pattern: ^[0-9a-f]{1,16}$
                         type: string
-                      worker:
-                        default:
-                          resources: {}
-                        description: |-
-                          Settings of the containers that copy the data and replicate later writes. To log in to the source etcd, set
-                          `ETCDCTL_USER` and `ETCDCTL_PASSWORD` in `extraEnv`, the latter from a Secret.
-                        properties:
-                          annotations:
-                            additionalProperties:
-                              type: string
-                            description: Additional annotations.
-                            type: object
-                          extraEnv:
-                            description: |-
-                              Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
-                              variables also work.
-                            items:
-                              properties:
-                                name:
-                                  type: string
-                                value:
-                                  type: string
-                                valueFrom:
-                                  properties:
-                                    configMapKeyRef:
-                                      properties:
-                                        key:
-                                          type: string
-                                        name:
-                                          type: string
-                                        optional:
-                                          type: boolean
-                                      required:
-                                      - key
-                                      - name
-                                      type: object
-                                    fieldRef:
-                                      properties:
-                                        apiVersion:
-                                          type: string
-                                        fieldPath:
-                                          type: string
-                                      required:
-                                      - fieldPath
-                                      type: object
-                                    resourceFieldRef:
-                                      properties:
-                                        containerName:
-                                          type: string
-                                        divisor:
-                                          nullable: true
-                                          x-kubernetes-int-or-string: true
-                                        resource:
-                                          type: string
-                                      required:
-                                      - resource
-                                      type: object
-                                    secretKeyRef:
-                                      properties:
-                                        key:
-                                          type: string
-                                        name:
-                                          type: string
-                                        optional:
-                                          type: boolean
-                                      required:
-                                      - key
-                                      - name
-                                      type: object
-                                  type: object
-                              required:
-                              - name
-                              type: object
-                            maxItems: 64
-                            type: array
-                          imagePullSecrets:
-                            description: |-
-                              Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
-                              operator's chart.
-                            items:
-                              description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
-                              properties:
-                                name:
-                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
-                                  type: string
-                              required:
-                              - name
-                              type: object
-                            maxItems: 8
-                            type: array
-                          labels:
-                            additionalProperties:
-                              type: string
-                            description: Additional labels. The operator's own labels take precedence.
-                            type: object
-                          nodeSelector:
-                            additionalProperties:
-                              type: string
-                            description: Labels that a node must have to run the pod.
-                            type: object
-                          priorityClassName:
-                            description: Priority class of the pod.
-                            maxLength: 253
-                            nullable: true
-                            type: string
-                          resources:
-                            default: {}
-                            description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
-                            properties:
-                              claims:
-                                items:
-                                  properties:
-                                    name:
-                                      type: string
-                                    request:
-                                      type: string
-                                  required:
-                                  - name
-                                  type: object
-                                type: array
-                              limits:
-                                additionalProperties:
-                                  maxItems: 0
-                                  maxProperties: 0
-                                  not:
-                                    enum:
-                                    - true
-                                    - false
-                                    - []
-                                    - {}
-                                  pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                  x-kubernetes-preserve-unknown-fields: true
-                                type: object
-                              requests:
-                                additionalProperties:
-                                  maxItems: 0
-                                  maxProperties: 0
-                                  not:
-                                    enum:
-                                    - true
-                                    - false
-                                    - []
-                                    - {}
-                                  pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                  x-kubernetes-preserve-unknown-fields: true
-                                type: object
-                            type: object
-                          serviceAccountName:
-                            description: ServiceAccount of the pod, for example for workload identity at the object store.
-                            maxLength: 253
-                            minLength: 1
-                            nullable: true
-                            type: string
-                          spoolClass:
-                            description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
-                            maxLength: 253
-                            minLength: 1
-                            nullable: true
-                            type: string
-                          spoolSize:
-                            description: |-
-                              Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
-                              set.
-                            maxLength: 32
-                            minLength: 1
-                            nullable: true
-                            pattern: ^[0-9]+(\.[0-9]+)?([KMGTP]i?|k)?$
-                            type: string
-                          tolerations:
-                            description: Node taints that the pod tolerates.
-                            items:
-                              properties:
-                                effect:
-                                  type: string
-                                key:
-                                  type: string
-                                operator:
-                                  type: string
-                                tolerationSeconds:
-                                  format: int64
-                                  type: integer
-                                value:
-                                  type: string
-                              type: object
-                            maxItems: 32
-                            type: array
-                        type: object
-                    required:
-                    - endpoints
-                    type: object
-                  restore:
-                    description: Restores the initial data from a backup.
-                    nullable: true
-                    properties:
-                      backupName:
-                        description: Name of an EtcdBackup in this namespace.
-                        maxLength: 253
-                        minLength: 1
-                        nullable: true
-                        type: string
-                      bumpRevision:
-                        default: 1000000000
-                        description: |-
-                          Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower
-                          revisions are marked compacted, which forces watchers and caches to resync. 0 keeps the backup's revision.
-                        format: int64
-                        maximum: 1000000000000.0
-                        minimum: 0.0
-                        type: integer
                       encryption:
                         description: Key that decrypts the backups in `store`.
                         nullable: true
@@ -450,47 +262,8 @@ spec:
                         x-kubernetes-validations:
                         - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
                           rule: self.recipients.size() > 0 || has(self.identitySecret)
-                      select:
-                        description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
-                        nullable: true
-                        properties:
-                          id:
-                            description: ID of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
-                            maxLength: 64
-                            minLength: 1
-                            nullable: true
-                            type: string
-                          revision:
-                            description: Last revision to restore. A revision between two backups requires continuous backup to have been running.
-                            format: int64
-                            minimum: 1.0
-                            nullable: true
-                            type: integer
-                          time:
-                            description: Target time for point-in-time recovery (PITR), by the clock of the continuous backup's recorder pod.
-                            format: date-time
-                            nullable: true
-                            pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
-                            type: string
-                        type: object
-                        x-kubernetes-validations:
-                        - message: 'select: give either revision or time'
-                          rule: '[has(self.revision), has(self.time)].filter(given, given).size() <= 1'
-                        - message: 'select.time: give a time that has passed, or leave it out for the newest backup'
-                          rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
-                      snapshot:
-                        description: |-
-                          Restores a file written by `etcdctl snapshot save` instead of a backup. The path is relative to the prefix of
-                          `store`. Not supported in an EtcdRestore.
-                        maxLength: 512
-                        minLength: 1
-                        nullable: true
-                        type: string
                       store:
-                        description: |-
-                          Backup store, for restoring without an EtcdBackup. `$(CLUSTER)` in `prefix` expands to this cluster's name, so
-                          spell out the name of the backed-up cluster instead.
-                        nullable: true
+                        description: The store of the cluster's EtcdBackupSchedule. The cluster waits while it can't be read.
                         properties:
                           azure:
                             description: Azure Blob Storage.
@@ -822,6 +595,643 @@ spec:
                             maxItems: 32
                             type: array
                         type: object
+                    required:
+                    - store
+                    type: object
+                  migrate:
+                    description: |-
+                      Migrates from a running etcd. Its data and all later writes are replicated to this cluster until `cutOver` is
+                      set.
+                    nullable: true
+                    properties:
+                      endpoints:
+                        description: Client URLs of the source etcd's members, such as `https://10.0.0.1:2379`.
+                        items:
+                          maxLength: 255
+                          pattern: ^https?://[^/]+:[0-9]{1,5}$
+                          type: string
+                        maxItems: 16
+                        minItems: 1
+                        type: array
+                      tlsSecret:
+                        description: |-
+                          Secret with `ca.crt` for connections to the source etcd, and optionally a client certificate in `tls.crt` and
+                          `tls.key`.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      worker:
+                        default:
+                          resources: {}
+                        description: |-
+                          Settings of the containers that copy the data and replicate later writes. To log in to the source etcd, set
+                          `ETCDCTL_USER` and `ETCDCTL_PASSWORD` in `extraEnv`, the latter from a Secret.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Additional annotations.
+                            type: object
+                          extraEnv:
+                            description: |-
+                              Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+                              variables also work.
+                            items:
+                              properties:
+                                name:
+                                  type: string
+                                value:
+                                  type: string
+                                valueFrom:
+                                  properties:
+                                    configMapKeyRef:
+                                      properties:
+                                        key:
+                                          type: string
+                                        name:
+                                          type: string
+                                        optional:
+                                          type: boolean
+                                      required:
+                                      - key
+                                      - name
+                                      type: object
+                                    fieldRef:
+                                      properties:
+                                        apiVersion:
+                                          type: string
+                                        fieldPath:
+                                          type: string
+                                      required:
+                                      - fieldPath
+                                      type: object
+                                    resourceFieldRef:
+                                      properties:
+                                        containerName:
+                                          type: string
+                                        divisor:
+                                          nullable: true
+                                          x-kubernetes-int-or-string: true
+                                        resource:
+                                          type: string
+                                      required:
+                                      - resource
+                                      type: object
+                                    secretKeyRef:
+                                      properties:
+                                        key:
+                                          type: string
+                                        name:
+                                          type: string
+                                        optional:
+                                          type: boolean
+                                      required:
+                                      - key
+                                      - name
+                                      type: object
+                                  type: object
+                              required:
+                              - name
+                              type: object
+                            maxItems: 64
+                            type: array
+                          imagePullSecrets:
+                            description: |-
+                              Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+                              operator's chart.
+                            items:
+                              description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
+                              properties:
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            maxItems: 8
+                            type: array
+                          labels:
+                            additionalProperties:
+                              type: string
+                            description: Additional labels. The operator's own labels take precedence.
+                            type: object
+                          nodeSelector:
+                            additionalProperties:
+                              type: string
+                            description: Labels that a node must have to run the pod.
+                            type: object
+                          priorityClassName:
+                            description: Priority class of the pod.
+                            maxLength: 253
+                            nullable: true
+                            type: string
+                          resources:
+                            default: {}
+                            description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
+                            properties:
+                              claims:
+                                items:
+                                  properties:
+                                    name:
+                                      type: string
+                                    request:
+                                      type: string
+                                  required:
+                                  - name
+                                  type: object
+                                type: array
+                              limits:
+                                additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
+                                  pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                  x-kubernetes-preserve-unknown-fields: true
+                                type: object
+                              requests:
+                                additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
+                                  pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                  x-kubernetes-preserve-unknown-fields: true
+                                type: object
+                            type: object
+                          serviceAccountName:
+                            description: ServiceAccount of the pod, for example for workload identity at the object store.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          spoolClass:
+                            description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          spoolSize:
+                            description: |-
+                              Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+                              set.
+                            maxLength: 32
+                            minLength: 1
+                            nullable: true
+                            pattern: ^[0-9]+(\.[0-9]+)?([KMGTP]i?|k)?$
+                            type: string
+                          tolerations:
+                            description: Node taints that the pod tolerates.
+                            items:
+                              properties:
+                                effect:
+                                  type: string
+                                key:
+                                  type: string
+                                operator:
+                                  type: string
+                                tolerationSeconds:
+                                  format: int64
+                                  type: integer
+                                value:
+                                  type: string
+                              type: object
+                            maxItems: 32
+                            type: array
+                        type: object
+                    required:
+                    - endpoints
+                    type: object
+                  restore:
+                    description: Restores the initial data from a backup.
+                    nullable: true
+                    properties:
+                      backupName:
+                        description: Name of an EtcdBackup in this namespace.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      bumpRevision:
+                        default: 1000000000
+                        description: |-
+                          Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower
+                          revisions are marked compacted, which forces watchers and caches to resync. 0 keeps the backup's revision.
+                        format: int64
+                        maximum: 1000000000000.0
+                        minimum: 0.0
+                        type: integer
+                      encryption:
+                        description: Key that decrypts the backups in `store`.
+                        nullable: true
+                        properties:
+                          identitySecret:
+                            description: |-
+                              Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
+                              new backups are verified by decrypting them; without it, by their checksums.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          recipients:
+                            description: age public keys (`age1…`). Any matching private key decrypts the backups. If empty, backups aren't encrypted.
+                            items:
+                              maxLength: 128
+                              pattern: ^age1[0-9a-z]+$
+                              type: string
+                            maxItems: 16
+                            type: array
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
+                          rule: self.recipients.size() > 0 || has(self.identitySecret)
+                      select:
+                        description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
+                        nullable: true
+                        properties:
+                          id:
+                            description: ID of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
+                            maxLength: 64
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          latest:
+                            description: Restores the latest state in the store, including all recorded changes.
+                            nullable: true
+                            type: boolean
+                          revision:
+                            description: Last revision to restore. A revision between two backups requires continuous backup to have been running.
+                            format: int64
+                            minimum: 1.0
+                            nullable: true
+                            type: integer
+                          time:
+                            description: Target time for point-in-time recovery (PITR), by the clock of the continuous backup's recorder pod.
+                            format: date-time
+                            nullable: true
+                            pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'select: give either revision or time, or latest'
+                          rule: '[has(self.revision), has(self.time), has(self.latest) && self.latest].filter(given, given).size() <= 1'
+                        - message: 'select.time: give a time that has passed, or leave it out for the newest backup'
+                          rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
+                      snapshot:
+                        description: |-
+                          Restores a file written by `etcdctl snapshot save` instead of a backup. The path is relative to the prefix of
+                          `store`. Not supported in an EtcdRestore.
+                        maxLength: 512
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      store:
+                        description: |-
+                          Backup store, for restoring without an EtcdBackup. `$(CLUSTER)` in `prefix` expands to this cluster's name, so
+                          spell out the name of the backed-up cluster instead.
+                        nullable: true
+                        properties:
+                          azure:
+                            description: Azure Blob Storage.
+                            nullable: true
+                            properties:
+                              account:
+                                description: Name of the storage account.
+                                maxLength: 255
+                                minLength: 1
+                                type: string
+                              container:
+                                description: Name of the container.
+                                maxLength: 255
+                                minLength: 1
+                                type: string
+                              credentialsSecret:
+                                description: |-
+                                  Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload
+                                  identity.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              endpoint:
+                                description: |-
+                                  URL of the account's blobs, if the account isn't in Azure's public cloud, such as
+                                  `https://ACCOUNT.blob.core.usgovcloudapi.net`.
+                                maxLength: 255
+                                nullable: true
+                                pattern: ^https://
+                                type: string
+                            required:
+                            - account
+                            - container
+                            type: object
+                          gcs:
+                            description: Google Cloud Storage.
+                            nullable: true
+                            properties:
+                              bucket:
+                                description: Name of the bucket.
+                                maxLength: 255
+                                minLength: 1
+                                type: string
+                              credentialsSecret:
+                                description: Secret with `credentials.json`, the key of a service account. Defaults to the pod's workload identity.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                            required:
+                            - bucket
+                            type: object
+                          prefix:
+                            default: $(NAMESPACE)/$(CLUSTER)
+                            description: |-
+                              Key prefix in the bucket or container, or directory in the PVC. `$(NAMESPACE)` and `$(CLUSTER)` expand to the
+                              cluster's namespace and name.
+                            maxLength: 512
+                            pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
+                            type: string
+                          s3:
+                            description: Amazon S3 or an S3-compatible service.
+                            nullable: true
+                            properties:
+                              bucket:
+                                description: Name of the bucket.
+                                maxLength: 255
+                                minLength: 1
+                                type: string
+                              caSecret:
+                                description: Secret with `ca.crt`, the CA that verifies the endpoint.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              credentialsSecret:
+                                description: |-
+                                  Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload
+                                  identity.
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              endpoint:
+                                description: Endpoint URL of an S3-compatible service. With `http://`, the connection isn't encrypted.
+                                maxLength: 255
+                                nullable: true
+                                pattern: ^https?://
+                                type: string
+                              region:
+                                description: Region of the bucket. Defaults to the variable `AWS_REGION` of the pod, or to `us-east-1`.
+                                maxLength: 64
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              serverSideEncryption:
+                                description: Server-side encryption (SSE).
+                                nullable: true
+                                properties:
+                                  algorithm:
+                                    description: '`AES256` uses S3-managed keys (SSE-S3). The others use the KMS key `keyId`.'
+                                    enum:
+                                    - AES256
+                                    - aws:kms
+                                    - aws:kms:dsse
+                                    type: string
+                                  keyId:
+                                    description: ID of the KMS key.
+                                    maxLength: 2048
+                                    minLength: 1
+                                    nullable: true
+                                    type: string
+                                required:
+                                - algorithm
+                                type: object
+                                x-kubernetes-validations:
+                                - message: serverSideEncryption.keyId is required for the KMS algorithms, and not allowed for AES256
+                                  rule: has(self.keyId) == (self.algorithm != 'AES256')
+                              virtualHostedStyle:
+                                default: false
+                                description: |-
+                                  Uses virtual-hosted-style instead of path-style URLs. The bucket name is prepended to the host of `endpoint`,
+                                  unless `endpoint` contains it.
+                                type: boolean
+                            required:
+                            - bucket
+                            type: object
+                          volume:
+                            description: A PVC, which several pods mount in turn.
+                            nullable: true
+                            properties:
+                              claimName:
+                                description: Name of a PersistentVolumeClaim in this namespace.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - claimName
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'store: give one of s3, gcs, azure and volume'
+                          rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volume)].filter(given, given).size() == 1'
+                        - message: 'store.prefix: use $, ( and ) only in $(NAMESPACE) and $(CLUSTER)'
+                          rule: '!self.prefix.replace(''$(NAMESPACE)'', '''').replace(''$(CLUSTER)'', '''').matches(''[$()]'')'
+                      worker:
+                        default:
+                          resources: {}
+                        description: |-
+                          Settings of the container that downloads the data. With `backupName`, the service account, labels, annotations,
+                          variables and pull Secrets default to those of the EtcdBackup.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Additional annotations.
+                            type: object
+                          extraEnv:
+                            description: |-
+                              Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+                              variables also work.
+                            items:
+                              properties:
+                                name:
+                                  type: string
+                                value:
+                                  type: string
+                                valueFrom:
+                                  properties:
+                                    configMapKeyRef:
+                                      properties:
+                                        key:
+                                          type: string
+                                        name:
+                                          type: string
+                                        optional:
+                                          type: boolean
+                                      required:
+                                      - key
+                                      - name
+                                      type: object
+                                    fieldRef:
+                                      properties:
+                                        apiVersion:
+                                          type: string
+                                        fieldPath:
+                                          type: string
+                                      required:
+                                      - fieldPath
+                                      type: object
+                                    resourceFieldRef:
+                                      properties:
+                                        containerName:
+                                          type: string
+                                        divisor:
+                                          nullable: true
+                                          x-kubernetes-int-or-string: true
+                                        resource:
+                                          type: string
+                                      required:
+                                      - resource
+                                      type: object
+                                    secretKeyRef:
+                                      properties:
+                                        key:
+                                          type: string
+                                        name:
+                                          type: string
+                                        optional:
+                                          type: boolean
+                                      required:
+                                      - key
+                                      - name
+                                      type: object
+                                  type: object
+                              required:
+                              - name
+                              type: object
+                            maxItems: 64
+                            type: array
+                          imagePullSecrets:
+                            description: |-
+                              Secrets with the credentials for pulling the operator's image. Defaults to `registry.pullSecrets` of the
+                              operator's chart.
+                            items:
+                              description: LocalObjectReference contains enough information to let you locate the referenced object inside the same namespace.
+                              properties:
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            maxItems: 8
+                            type: array
+                          labels:
+                            additionalProperties:
+                              type: string
+                            description: Additional labels. The operator's own labels take precedence.
+                            type: object
+                          nodeSelector:
+                            additionalProperties:
+                              type: string
+                            description: Labels that a node must have to run the pod.
+                            type: object
+                          priorityClassName:
+                            description: Priority class of the pod.
+                            maxLength: 253
+                            nullable: true
+                            type: string
+                          resources:
+                            default: {}
+                            description: CPU and memory requests and limits of the container. 64 MiB of memory is enough.
+                            properties:
+                              claims:
+                                items:
+                                  properties:
+                                    name:
+                                      type: string
+                                    request:
+                                      type: string
+                                  required:
+                                  - name
+                                  type: object
+                                type: array
+                              limits:
+                                additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
+                                  pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                  x-kubernetes-preserve-unknown-fields: true
+                                type: object
+                              requests:
+                                additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
+                                  pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                  x-kubernetes-preserve-unknown-fields: true
+                                type: object
+                            type: object
+                          serviceAccountName:
+                            description: ServiceAccount of the pod, for example for workload identity at the object store.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          spoolClass:
+                            description: StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          spoolSize:
+                            description: |-
+                              Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+                              set.
+                            maxLength: 32
+                            minLength: 1
+                            nullable: true
+                            pattern: ^[0-9]+(\.[0-9]+)?([KMGTP]i?|k)?$
+                            type: string
+                          tolerations:
+                            description: Node taints that the pod tolerates.
+                            items:
+                              properties:
+                                effect:
+                                  type: string
+                                key:
+                                  type: string
+                                operator:
+                                  type: string
+                                tolerationSeconds:
+                                  format: int64
+                                  type: integer
+                                value:
+                                  type: string
+                              type: object
+                            maxItems: 32
+                            type: array
+                        type: object
                     type: object
                     x-kubernetes-validations:
                     - message: give either backupName or store
@@ -958,8 +1368,8 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: 'bootstrap: give one of spanning, restore, migrate and volumes'
-                  rule: '[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes)].filter(given, given).size() == 1'
+                - message: 'bootstrap: give one of spanning, restore, migrate, volumes and auto'
+                  rule: '[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes), has(self.auto)].filter(given, given).size() == 1'
               cutOver:
                 default: false
                 description: |-
@@ -1198,6 +1608,21 @@ spec:
                   type: object
                 maxItems: 8
                 type: array
+              inheritedMetadata:
+                description: Labels and annotations for the cluster's PVCs and Secrets. Changes restart no member.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Additional annotations.
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Additional labels. The operator's own labels take precedence.
+                    type: object
+                type: object
               maintenance:
                 default:
                   auto: Defragment
@@ -3174,6 +3599,12 @@ spec:
                             type: string
                         type: object
                     type: object
+                  serviceAccountName:
+                    description: ServiceAccount of the pods. Its token isn't mounted.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                   terminationGracePeriodSeconds:
                     default: 30
                     description: Grace period in seconds for a member to transfer leadership and shut down.
@@ -3255,8 +3686,35 @@ spec:
                       type: object
                     maxItems: 8
                     type: array
+                  volumeMounts:
+                    description: Additional mounts in the server's container, such as a JWT key or a CRL.
+                    items:
+                      properties:
+                        mountPath:
+                          type: string
+                        mountPropagation:
+                          type: string
+                        name:
+                          type: string
+                        readOnly:
+                          type: boolean
+                        recursiveReadOnly:
+                          type: string
+                        subPath:
+                          type: string
+                        subPathExpr:
+                          type: string
+                      required:
+                      - mountPath
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-validations:
+                    - message: 'podTemplate.volumeMounts: /var/lib/etcd is the data volume; choose another mountPath'
+                      rule: self.all(m, !m.mountPath.startsWith('/var/lib/etcd/') && m.mountPath != '/var/lib/etcd')
                   volumes:
-                    description: Volumes for `initContainers` and `containers`.
+                    description: Volumes for `volumeMounts`, `initContainers` and `containers`.
                     items:
                       properties:
                         awsElasticBlockStore:
@@ -4302,6 +4760,9 @@ spec:
                 maximum: 9.0
                 minimum: 0.0
                 type: integer
+              resizeInPlace:
+                description: Applies a change of `resources` without a restart, where Kubernetes allows it.
+                type: boolean
               resources:
                 default: {}
                 description: CPU and memory requests and limits of each member's container. Set the memory limit equal to the request.
@@ -4515,13 +4976,15 @@ spec:
                     default: 8Gi
                     description: |-
                       Size of each member's volume, from 64Mi to 64Ti. It must hold the database, the WAL and a snapshot. Increasing
-                      it expands the PVCs while the cluster runs.
+                      it expands the PVCs while the cluster runs. Lowering it replaces the members, one at a time.
                     maxLength: 32
                     minLength: 1
                     pattern: ^[0-9]+(\.[0-9]+)?([KMGTP]i?|k)?$
                     type: string
                   storageClassName:
-                    description: StorageClass of the PVCs. If unset, the default class applies; an empty string means no class. Immutable.
+                    description: |-
+                      StorageClass of the PVCs. If unset, the default class applies; an empty string means no class. A change
+                      replaces the members, one at a time.
                     maxLength: 253
                     nullable: true
                     type: string
@@ -4739,12 +5202,8 @@ spec:
             x-kubernetes-validations:
             - message: storage.medium can't be changed
               rule: self.storage.medium == oldSelf.storage.medium
-            - message: storage.storageClassName can't be changed
-              rule: has(self.storage.storageClassName) == has(oldSelf.storage.storageClassName) && (!has(self.storage.storageClassName) || self.storage.storageClassName == oldSelf.storage.storageClassName)
-            - message: bootstrap can't be changed
-              rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
             - message: 'cutOver can''t be unset: clients may have written'
-              rule: '!oldSelf.cutOver || self.cutOver'
+              rule: '!oldSelf.cutOver || self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate)'
             - message: 'cutOver needs bootstrap.migrate: there is nothing to take over from'
               rule: '!self.cutOver || (has(self.bootstrap) && has(self.bootstrap.migrate))'
             - message: 'etcd.autoCompaction has to wait until cutOver is set: what was compacted here can''t be compared with the source etcd'
@@ -4888,6 +5347,7 @@ spec:
                 x-kubernetes-list-type: map
               databaseSize:
                 description: Size of the largest member's database, rounded.
+                maxLength: 32
                 nullable: true
                 type: string
               image:
@@ -5099,6 +5559,10 @@ spec:
                 format: int32
                 nullable: true
                 type: integer
+              restoreWarning:
+                description: What the data of `bootstrap` may lack, such as recorded changes that `select` has left out.
+                nullable: true
+                type: string
               restored:
                 description: Origin of the cluster's data, if it was restored or migrated.
                 nullable: true
@@ -5199,7 +5663,7 @@ spec:
                 nullable: true
                 type: string
               volumeSize:
-                description: Size of the smallest member volume. `spec.storage.size` can't be set below it.
+                description: Size of the smallest member volume. A lower `spec.storage.size` replaces the members.
                 maxLength: 32
                 nullable: true
                 type: string
@@ -5219,8 +5683,11 @@ spec:
         - message: 'a cluster''s name is used in host names: use lower-case letters, digits and hyphens, and begin with a letter'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - fieldPath: .spec.storage.size
-          message: storage.size may grow but not shrink below status.volumeSize, the size that all volumes have
-          rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)
+          message: storage.size may shrink below status.volumeSize only in a running cluster with PVCs, to at least four times status.databaseSize and twice status.maintenance.quotaBackendBytes
+          rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0) || (self.spec.storage.medium == 'Disk' && has(self.status) && has(self.status.databaseSize) && quantity(self.spec.storage.size).asApproximateFloat() >= 4.0 * quantity(self.status.databaseSize.replace('<', '')).asApproximateFloat() && (!has(self.status.maintenance) || !has(self.status.maintenance.quotaBackendBytes) || quantity(self.spec.storage.size).asApproximateFloat() >= 2.0 * double(self.status.maintenance.quotaBackendBytes)))
+        - fieldPath: .spec.bootstrap
+          message: bootstrap can't be changed, except within auto. Once the cluster has formed and any migration is done, it can be removed or become auto, unless it is spanning
+          rule: (has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap) && (!has(self.spec.bootstrap) || self.spec.bootstrap == oldSelf.spec.bootstrap)) || (has(self.spec.bootstrap) && has(self.spec.bootstrap.auto) && has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.auto)) || (has(oldSelf.status) && has(oldSelf.status.clusterId) && (!has(self.spec.bootstrap) || has(self.spec.bootstrap.auto)) && (!has(oldSelf.spec.bootstrap) || (!has(oldSelf.spec.bootstrap.spanning) && (!has(oldSelf.spec.bootstrap.migrate) || (has(oldSelf.status.migration) && oldSelf.status.migration.phase == 'Done')))))
         - fieldPath: .spec.takeover
           message: 'takeover.finalize can''t be unset: the takeover is finalized, and the members can''t return to etcd'
           rule: '!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || (oldSelf.spec.replicas == 1 && !(has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.spanning))) || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'')'

@@ -282,7 +282,7 @@ spec:
         let examples = version["metadata"]["annotations"]["alm-examples"].as_str().unwrap();
         let examples: Vec<Value> = serde_json::from_str(examples).unwrap();
         let owned = version["spec"]["customresourcedefinitions"]["owned"].as_array().unwrap();
-        assert_eq!(owned.len(), 5);
+        assert_eq!(owned.len(), 6);
         for resource in owned {
             let list = |field: &str| resource[field].as_array().unwrap();
             assert!(!list("resources").is_empty() && !list("specDescriptors").is_empty(), "{resource:#}");

@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use crate::Error;
 use crate::kubernetes::api::Api;
 
-/// Name of the StorageClass, which is also the cluster's default.
-pub(crate) const CLASS: &str = "local";
+/// Names of the StorageClasses. The first is the default.
+const CLASSES: [&str; 2] = ["local", "local-second"];
 const PROVISIONER: &str = "quorate.test/local";
 /// Directory of the PVs as seen inside a node. `Node::volumes` returns the host path.
 pub(crate) const VOLUMES_DIR: &str = "/var/lib/volumes";
@@ -33,10 +33,12 @@ pub(crate) struct Provisioner {
 impl Provisioner {
     /// Starts the provisioner. `nodes` has the name of each node and the directory of its volumes.
     pub(crate) async fn start(api: Api, nodes: Vec<(String, PathBuf)>, log: PathBuf) -> Result<Provisioner, Error> {
-        let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
-            "metadata": {"name": CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
-            "provisioner": PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true});
-        api.expect(Method::POST, "/apis/storage.k8s.io/v1/storageclasses", Some(&class)).await?;
+        for (name, is_default) in CLASSES.into_iter().zip(["true", "false"]) {
+            let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+                "metadata": {"name": name, "annotations": {"storageclass.kubernetes.io/is-default-class": is_default}},
+                "provisioner": PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true});
+            api.expect(Method::POST, "/apis/storage.k8s.io/v1/storageclasses", Some(&class)).await?;
+        }
         let task = tokio::spawn(async move {
             loop {
                 if let Err(error) = reconcile(&api, &nodes).await {
@@ -66,7 +68,7 @@ async fn reconcile(api: &Api, nodes: &[(String, PathBuf)]) -> Result<(), Error> 
     let pvcs = api.expect(Method::GET, PVCS, None).await?;
     let volumes = api.expect(Method::GET, &format!("{VOLUMES}?resourceVersion=0"), None).await?;
     let volumes = items(&volumes);
-    for pvc in items(&pvcs).iter().filter(|pvc| pvc["spec"]["storageClassName"] == CLASS) {
+    for pvc in items(&pvcs).iter().filter(|pvc| CLASSES.iter().any(|class| pvc["spec"]["storageClassName"] == *class)) {
         if pvc["spec"]["volumeName"].is_null() {
             provision(api, nodes, pvc).await?;
         } else if pvc["status"]["phase"] == "Bound" {
@@ -97,7 +99,7 @@ async fn provision(api: &Api, nodes: &[(String, PathBuf)], pvc: &Value) -> Resul
             "capacity": {"storage": pvc["spec"]["resources"]["requests"]["storage"]},
             "accessModes": pvc["spec"]["accessModes"],
             "persistentVolumeReclaimPolicy": "Delete",
-            "storageClassName": CLASS,
+            "storageClassName": pvc["spec"]["storageClassName"],
             "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": metadata["namespace"],
                 "name": metadata["name"], "uid": metadata["uid"]},
             "local": {"path": format!("{VOLUMES_DIR}/{name}")},

@@ -2,7 +2,10 @@
 
 pub(crate) mod admission;
 pub(crate) mod backup;
+pub(crate) mod disaster;
+pub(crate) mod edits;
 pub(crate) mod migrate;
+mod overdue;
 pub(crate) mod permissions;
 pub(crate) mod pvc_deletion;
 pub(crate) mod recreate;

@@ -3,7 +3,9 @@
 //! Programs build them with literals, so they never get another field. The operator doesn't use them.
 
 pub(super) mod backup;
+pub(super) mod bootstrap;
 pub(super) mod cluster;
 pub(super) mod member;
+pub(super) mod pod;
 pub(super) mod restore;
 pub(super) mod schedule;

@@ -7,8 +7,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use serde_json::Value;
 
 use super::field_info::{self, FieldInfo};
-use crate::crd::definitions;
-use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, EtcdRestore};
+use crate::crd::v1alpha1::{
+    EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, EtcdRestore, EtcdUser, definitions,
+};
 
 /// Version of the Kubernetes API reference to link to.
 const KUBERNETES_VERSION: &str = "v1.33";
@@ -29,13 +30,14 @@ pub fn markdown() -> String {
 }
 
 /// Returns the details of all fields, in the order of [`definitions`].
-pub(crate) fn all_field_infos() -> [BTreeMap<String, FieldInfo>; 5] {
+pub(crate) fn all_field_infos() -> [BTreeMap<String, FieldInfo>; 6] {
     [
         field_info::by_path::<EtcdCluster>(),
         field_info::by_path::<EtcdMember>(),
         field_info::by_path::<EtcdBackup>(),
         field_info::by_path::<EtcdBackupSchedule>(),
         field_info::by_path::<EtcdRestore>(),
+        field_info::by_path::<EtcdUser>(),
     ]
 }
 
@@ -231,9 +233,9 @@ mod tests {
     use super::{Field, Page, all_field_infos, markdown, page};
     use crate::crd::*;
 
-    fn pages() -> [Page; 5] {
+    fn pages() -> [Page; 6] {
         let infos = all_field_infos();
-        let crds = definitions();
+        let crds = v1alpha1::definitions();
         std::array::from_fn(|kind| page(&crds[kind].1, &infos[kind]))
     }
 

@@ -10,9 +10,11 @@ use serde_json::{Map, Value, json};
 const BOUND_KEYWORDS: [&str; 5] = ["minimum", "maximum", "minLength", "maxLength", "pattern"];
 
 pub fn schema() -> Value {
-    let [(_, crd), ..] = crate::crd::definitions();
-    let crd = serde_json::to_value(crd).unwrap_or_default();
-    let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    let [(_, cluster), _, _, (_, schedule), _] = crate::crd::definitions();
+    let [spec, mut schedule] = [cluster, schedule]
+        .map(|crd| json!(crd)["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"].take());
+    // The chart sets it.
+    schedule["properties"].as_object_mut().map(|fields| fields.remove("clusterName"));
     json!({
         "$schema": "https://json-schema.org/draft-07/schema#",
         "type": "object",
@@ -20,7 +22,8 @@ pub fn schema() -> Value {
         "properties": {
             "global": {"type": "object"},
             "name": {"type": "string", "pattern": "^([a-z]([-a-z0-9]*[a-z0-9])?)?$", "maxLength": 40},
-            "spec": strict(spec),
+            "spec": strict(&spec),
+            "backupSchedule": strict(&schedule),
             "networkPolicy": {
                 "type": "object",
                 "additionalProperties": false,

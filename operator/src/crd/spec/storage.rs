@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
     /// Size of each member's volume, from 64Mi to 64Ti. It must hold the database, the WAL and a snapshot. Increasing
-    /// it expands the PVCs while the cluster runs.
+    /// it expands the PVCs while the cluster runs. Lowering it replaces the members, one at a time.
     #[serde(default = "size")]
     #[schemars(with = "String", length(min = 1, max = 32), regex(pattern = r"^[0-9]+(\.[0-9]+)?([KMGTP]i?|k)?$"))]
     pub size: Quantity,
@@ -29,7 +29,8 @@ pub struct Storage {
     )]
     pub max_size: Option<Quantity>,
 
-    /// StorageClass of the PVCs. If unset, the default class applies; an empty string means no class. Immutable.
+    /// StorageClass of the PVCs. If unset, the default class applies; an empty string means no class. A change
+    /// replaces the members, one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub storage_class_name: Option<String>,

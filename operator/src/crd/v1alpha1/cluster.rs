@@ -5,12 +5,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use super::Lenient;
+use super::{AllowedNamespace, AutoBootstrap, Bootstrap, InheritedMetadata, Lenient, Origin, PodTemplate};
 use crate::crd::auth::{Auth, AuthStatus};
-use crate::crd::bootstrap::{Bootstrap, Migrate, Origin, Spanning, Volumes};
+use crate::crd::bootstrap::{Migrate, Spanning, Volumes};
 use crate::crd::cluster::Image;
 use crate::crd::maintenance::{Maintenance, MaintenanceStatus, UpdateStatus};
-use crate::crd::pod::PodTemplate;
 use crate::crd::policy::{ManagedRules, Rules};
 use crate::crd::repair::{Recovery, Repair};
 use crate::crd::services::{Disruption, Monitoring, Services};
@@ -53,15 +52,14 @@ use crate::crd::tls::Tls;
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name may have 40 characters at most, because members' names begin with it"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("a cluster's name is used in host names: use lower-case letters, digits and hyphens, and begin with a letter"),
-    validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)").message("storage.size may grow but not shrink below status.volumeSize, the size that all volumes have").field_path(".spec.storage.size"),
+    validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0) || (self.spec.storage.medium == 'Disk' && has(self.status) && has(self.status.databaseSize) && quantity(self.spec.storage.size).asApproximateFloat() >= 4.0 * quantity(self.status.databaseSize.replace('<', '')).asApproximateFloat() && (!has(self.status.maintenance) || !has(self.status.maintenance.quotaBackendBytes) || quantity(self.spec.storage.size).asApproximateFloat() >= 2.0 * double(self.status.maintenance.quotaBackendBytes)))").message("storage.size may shrink below status.volumeSize only in a running cluster with PVCs, to at least four times status.databaseSize and twice status.maintenance.quotaBackendBytes").field_path(".spec.storage.size"),
+    validation = Rule::new("(has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap) && (!has(self.spec.bootstrap) || self.spec.bootstrap == oldSelf.spec.bootstrap)) || (has(self.spec.bootstrap) && has(self.spec.bootstrap.auto) && has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.auto)) || (has(oldSelf.status) && has(oldSelf.status.clusterId) && (!has(self.spec.bootstrap) || has(self.spec.bootstrap.auto)) && (!has(oldSelf.spec.bootstrap) || (!has(oldSelf.spec.bootstrap.spanning) && (!has(oldSelf.spec.bootstrap.migrate) || (has(oldSelf.status.migration) && oldSelf.status.migration.phase == 'Done')))))").message("bootstrap can't be changed, except within auto. Once the cluster has formed and any migration is done, it can be removed or become auto, unless it is spanning").field_path(".spec.bootstrap"),
     validation = Rule::new("!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || (oldSelf.spec.replicas == 1 && !(has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.spanning))) || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == 'Takeover' && c.reason == 'Finalized')").message("takeover.finalize can't be unset: the takeover is finalized, and the members can't return to etcd").field_path(".spec.takeover"),
     validation = Rule::new("!has(oldSelf.spec.takeover) || has(self.spec.takeover) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == 'Takeover' && c.reason != 'Etcd') || (oldSelf.status.conditions.exists(c, c.type == 'Takeover' && c.reason == 'Finalized') && !(has(self.spec.image.repository) && self.spec.image.repository == oldSelf.spec.takeover.from))").message("takeover can't be removed yet, or etcd could start on Quorate's data. To go back, change only spec.image, and wait for the stage Etcd").field_path(".spec.takeover")
 )]
 #[x_kube(
     validation = Rule::new("self.storage.medium == oldSelf.storage.medium").message("storage.medium can't be changed"),
-    validation = Rule::new("has(self.storage.storageClassName) == has(oldSelf.storage.storageClassName) && (!has(self.storage.storageClassName) || self.storage.storageClassName == oldSelf.storage.storageClassName)").message("storage.storageClassName can't be changed"),
-    validation = Rule::new("has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)").message("bootstrap can't be changed"),
-    validation = Rule::new("!oldSelf.cutOver || self.cutOver").message("cutOver can't be unset: clients may have written"),
+    validation = Rule::new("!oldSelf.cutOver || self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate)").message("cutOver can't be unset: clients may have written"),
     validation = Rule::new("!self.cutOver || (has(self.bootstrap) && has(self.bootstrap.migrate))").message("cutOver needs bootstrap.migrate: there is nothing to take over from"),
     validation = Rule::new("self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)").message("etcd.autoCompaction has to wait until cutOver is set: what was compacted here can't be compared with the source etcd"),
     validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver").message("replicas can't be 0 during a migration"),
@@ -103,6 +101,10 @@ pub struct EtcdClusterSpec {
     #[serde(default)]
     pub resources: ResourceRequirements,
 
+    /// Applies a change of `resources` without a restart, where Kubernetes allows it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resize_in_place: bool,
+
     /// Settings of the etcd server in each member.
     #[serde(default)]
     pub etcd: Settings,
@@ -115,7 +117,8 @@ pub struct EtcdClusterSpec {
     #[serde(default)]
     pub auth: Auth,
 
-    /// Starts the cluster from existing data, or spans it across several Kubernetes clusters. Immutable.
+    /// Starts the cluster from existing data, or spans it across several Kubernetes clusters. Once the cluster has
+    /// formed, it can be removed or replaced by `auto`, except for `spanning`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
 
@@ -167,6 +170,15 @@ pub struct EtcdClusterSpec {
     /// `quorate.io/takeover-*` annotations are ignored. Changes restart no member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover: Option<Takeover>,
+
+    /// Labels and annotations for the cluster's PVCs and Secrets. Changes restart no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_metadata: Option<InheritedMetadata>,
+
+    /// Other namespaces whose EtcdUsers may use this cluster, each with its prefixes. Removing one revokes its access.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 500), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub allowed_namespaces: Vec<AllowedNamespace>,
 }
 
 pub(in crate::crd) fn replicas() -> i32 {
@@ -211,6 +223,11 @@ impl EtcdClusterSpec {
     /// Returns the retained PVCs of an earlier EtcdCluster that this cluster starts from.
     pub fn kept_volumes(&self) -> Option<&Volumes> {
         self.bootstrap.as_ref()?.volumes.as_ref()
+    }
+
+    /// Returns the store that the cluster starts from if it has no retained PVCs.
+    pub fn auto_bootstrap(&self) -> Option<&AutoBootstrap> {
+        self.bootstrap.as_ref()?.auto.as_ref()
     }
 
     /// Returns the source etcd of a migration.
@@ -278,9 +295,10 @@ pub struct EtcdClusterStatus {
 
     /// Size of the largest member's database, rounded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
     pub database_size: Option<String>,
 
-    /// Size of the smallest member volume. `spec.storage.size` can't be set below it.
+    /// Size of the smallest member volume. A lower `spec.storage.size` replaces the members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
@@ -313,6 +331,10 @@ pub struct EtcdClusterStatus {
     /// Origin of the cluster's data, if it was restored or migrated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredStatus>,
+
+    /// What the data of `bootstrap` may lack, such as recorded changes that `select` has left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_warning: Option<String>,
 
     /// Progress of the migration from another etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -4,22 +4,36 @@
 //! required fields, which fills in the defaults, and assign the others.
 
 pub(super) mod backup;
+pub(super) mod bootstrap;
 pub(super) mod cluster;
 mod lenient;
 pub(super) mod member;
+pub(super) mod pod;
 pub(super) mod restore;
 pub(super) mod schedule;
+mod user;
 
 pub use backup::{EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
+pub use bootstrap::{AutoBootstrap, Bootstrap, Origin, Selection};
 pub use cluster::{EtcdCluster, EtcdClusterSpec, EtcdClusterStatus};
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kube::CustomResourceExt;
 pub use lenient::Lenient;
 pub use member::{EtcdMember, EtcdMemberSpec};
+pub use pod::{InheritedMetadata, PodTemplate};
 pub use restore::{EtcdRestore, EtcdRestoreSpec, EtcdRestoreStatus};
 pub use schedule::{EtcdBackupSchedule, EtcdBackupScheduleSpec, EtcdBackupScheduleStatus};
+pub use user::{
+    AllowedNamespace, Authentication, EtcdUser, EtcdUserSpec, EtcdUserStatus, UserLimits, UserPrefix, UserQuota,
+};
+
+/// Returns all CRDs, each with the name of its file in `crds/`.
+pub fn definitions() -> Vec<(&'static str, CustomResourceDefinition)> {
+    super::definitions().into_iter().chain([("etcdusers.yaml", super::complete(EtcdUser::crd()))]).collect()
+}
 
 #[cfg(test)]
 mod tests {
-    use kube::CustomResourceExt;
     use kube::core::cel::Validator;
     use serde_json::{Value, json};
 

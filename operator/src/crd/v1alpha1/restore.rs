@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use crate::crd::bootstrap::Origin;
+use super::Origin;
 use crate::crd::restore::Phase;
 use crate::crd::status::RestoredStatus;
 use crate::crd::storage::Policy;
@@ -100,6 +100,10 @@ pub struct EtcdRestoreStatus {
     /// The restored data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredStatus>,
+
+    /// What the restored data may lack, such as recorded changes that `select` has left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 
     /// JSON copy of the EtcdBackup, saved when the download started, so that the restore survives its deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -31,6 +31,7 @@ use crate::crd::store::{Encryption, Store, Worker};
     printcolumn(name = "Last", type_ = "date", json_path = ".status.lastSuccess.finished", description = "The last successful backup"),
     printcolumn(name = "Changes", type_ = "string", json_path = ".status.recorder.phase", description = "Whether changes between backups are recorded"),
     printcolumn(name = "Next", type_ = "string", json_path = ".status.nextTime"),
+    printcolumn(name = "Recovery-Point", type_ = "date", json_path = ".status.recoveryPoint", priority = 1, description = "The newest state that can be restored"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a schedule's name may have 40 characters at most, because backups' names begin with it")
 )]
@@ -58,7 +59,8 @@ pub struct EtcdBackupScheduleSpec {
     #[serde(default)]
     pub suspend: bool,
 
-    /// Whether to take a first backup as soon as the schedule is created.
+    /// Whether to take a first backup as soon as the schedule is created. With `recorder`, or for a cluster with
+    /// `bootstrap.auto`, there always is one.
     #[serde(default)]
     pub immediate: bool,
 
@@ -185,6 +187,14 @@ pub struct EtcdBackupScheduleStatus {
     /// The last restore drill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<RehearsalStatus>,
+
+    /// Time of the newest state that can be restored: the last backup or, to the minute, the last recorded change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_point: Option<Time>,
+
+    /// Hash of the spec's and the Secrets' versions. If it changes after a failure, a backup starts at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings_hash: Option<String>,
 
     /// Conditions of the schedule.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -44,9 +44,7 @@ pub fn recorder(
     let namespace = schedule.namespace().unwrap_or_default();
     let mut command = BackupCommand::new("record");
     job::add_lineage(&mut command, lineage);
-    let host = format!("{}.{namespace}.svc", name::client(&spec.cluster_name));
-    let scheme = name::scheme(cluster.spec.tls.client.mode);
-    command.flag("endpoints", format!("{scheme}://{host}:{}", name::CLIENT_PORT));
+    command.flag("endpoints", name::client_endpoint(cluster));
     job::add_credentials(&mut command, cluster, "");
     command.store(&spec.store, &namespace, &spec.cluster_name);
     command.recipients(spec.encryption.as_ref());

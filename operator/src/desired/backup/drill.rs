@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use kube::ResourceExt;
 
-use crate::crd::bootstrap::{Bootstrap, Origin};
 use crate::crd::label;
-use crate::crd::pod::PodTemplate;
 use crate::crd::storage::{Policy, Reclaim, Storage};
-use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster, EtcdClusterSpec};
+use crate::crd::v1alpha1::{Bootstrap, EtcdBackupSchedule, EtcdCluster, EtcdClusterSpec, Origin, PodTemplate};
 use crate::desired::{owned_by, volume};
 use crate::digest;
 
@@ -52,6 +50,7 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
             tolerations: spec.pod_template.tolerations.clone(),
             priority_class_name: spec.pod_template.priority_class_name.clone(),
             security_context: spec.pod_template.security_context.clone(),
+            service_account_name: spec.pod_template.service_account_name.clone(),
             ..PodTemplate::default()
         },
         etcd: Default::default(),
@@ -67,6 +66,9 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
         paused: false,
         policy: None,
         takeover: None,
+        resize_in_place: false,
+        inherited_metadata: None,
+        allowed_namespaces: Vec::new(),
     };
     EtcdCluster { metadata: owned_by(schedule, name(schedule), labels), spec, status: None }
 }

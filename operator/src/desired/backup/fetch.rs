@@ -17,7 +17,7 @@ use crate::desired::member;
 const ANNOTATION_PREFIX: &str = "quorate.io/";
 
 /// Adds the init container that fetches the initial data to the member's pod, with the labels, service account and
-/// scheduling rules that it needs. Settings that the pod already has take precedence.
+/// scheduling rules that it needs. Settings that the pod already has take precedence, except for the service account.
 pub fn add_init_container(pod: &mut Pod, command: BackupCommand, worker: Worker, image: &str) {
     let container = command.container(image, &worker);
     insert_missing(pod.labels_mut(), worker.labels);
@@ -26,7 +26,7 @@ pub fn add_init_container(pod: &mut Pod, command: BackupCommand, worker: Worker,
     spec.init_containers.get_or_insert_default().push(container);
     spec.volumes.get_or_insert_default().extend(command.volumes);
     spec.image_pull_secrets.get_or_insert_default().extend(worker.image_pull_secrets);
-    spec.service_account_name = worker.service_account_name;
+    spec.service_account_name = worker.service_account_name.or(spec.service_account_name.take());
     insert_missing(spec.node_selector.get_or_insert_default(), worker.node_selector);
     spec.tolerations.get_or_insert_default().extend(worker.tolerations);
     spec.priority_class_name = spec.priority_class_name.take().or(worker.priority_class_name);

@@ -1,15 +1,15 @@
 //! The bootstrap source: where a cluster's first member gets its initial data.
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::VolumeMount;
+use k8s_openapi::api::core::v1::{EnvVar, VolumeMount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 
 use super::worker::{self, BackupCommand};
 use crate::crd::backup::Phase;
-use crate::crd::bootstrap::{Migrate, Origin};
+use crate::crd::bootstrap::Migrate;
 use crate::crd::store::{Encryption, Store, Worker};
-use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupStatus, EtcdCluster, EtcdMember, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupStatus, EtcdCluster, EtcdMember, EtcdRestore, Origin};
 use crate::desired::auth::RootAccess;
 use crate::desired::pod::{DATA_MOUNT, cluster_state_env};
 
@@ -26,6 +26,11 @@ pub struct RestoreSource {
     pub id: Option<String>,
     pub revision: Option<i64>,
     pub time: Option<Timestamp>,
+    pub is_latest: bool,
+    /// Restricts the choice to the backups of this cluster.
+    pub cluster_id: Option<String>,
+    /// Whether an empty store yields an empty cluster.
+    pub allows_empty: bool,
     /// Name of a snapshot file to restore in place of a backup.
     pub snapshot: Option<String>,
     pub bump_revision: i64,
@@ -143,9 +148,14 @@ impl RestoreSource {
             id,
             revision: select.revision,
             time: select.time.map(|time| time.0),
+            is_latest: select.latest.unwrap_or_default(),
+            cluster_id: None,
+            allows_empty: false,
             snapshot: origin.snapshot.clone(),
             bump_revision: origin.bump_revision,
-            worker: origin.worker.clone(),
+            worker: found
+                .into_iter()
+                .fold(origin.worker.clone(), |own, backup| with_identity(own, &backup.spec.worker)),
         })
     }
 
@@ -159,7 +169,25 @@ impl RestoreSource {
         self.revision.iter().for_each(|revision| command.flag("at-revision", revision));
         self.time.iter().for_each(|time| command.flag("at", time));
         self.snapshot.iter().for_each(|name| command.flag("snapshot", name));
+        self.cluster_id.iter().for_each(|id| command.flag("cluster-id", id));
+        command.arguments.extend(self.is_latest.then(|| "--latest".to_owned()));
+        command.arguments.extend(self.allows_empty.then(|| "--allow-empty".to_owned()));
     }
+}
+
+/// Adds what gave the backup's pod access to the store. Scheduling isn't inherited, because the first member's pod
+/// would get it too.
+fn with_identity(mut own: Worker, backup: &Worker) -> Worker {
+    let backup = backup.clone();
+    own.service_account_name = own.service_account_name.or(backup.service_account_name);
+    own.labels = backup.labels.into_iter().chain(own.labels).collect();
+    own.annotations = backup.annotations.into_iter().chain(own.annotations).collect();
+    let is_new = |variable: &EnvVar| own.extra_env.iter().all(|known| known.name != variable.name);
+    own.extra_env = backup.extra_env.into_iter().filter(is_new).chain(own.extra_env.clone()).collect();
+    if own.image_pull_secrets.is_empty() {
+        own.image_pull_secrets = backup.image_pull_secrets;
+    }
+    own
 }
 
 /// Returns the command that fetches a member's data into its volume. Returns `None` if the member starts empty.
@@ -217,5 +245,27 @@ pub fn add_source_etcd(command: &mut BackupCommand, source: &SourceEtcd, endpoin
         for (flag, file) in std::iter::once(("cacert", "ca.crt")).chain(key_pair) {
             command.flag(&format!("{flag_prefix}{flag}"), format!("{SOURCE_TLS_DIR}/{file}"));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn restore_by_name_has_identity_of_its_backup_but_not_its_scheduling() {
+        let worker = json!({"serviceAccountName": "backups", "labels": {"a": "1", "b": "1"}, "nodeSelector": {"n": "1"},
+            "extraEnv": [{"name": "A", "value": "1"}, {"name": "B", "value": "1"}]});
+        let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "worker": worker});
+        let status = json!({"id": "b", "finished": "2026-11-28T05:00:00Z"});
+        let backup = from_value(json!({"metadata": {"name": "b"}, "spec": spec, "status": status})).unwrap();
+        let own = json!({"labels": {"b": "2"}, "extraEnv": [{"name": "B", "value": "2"}]});
+        let origin = from_value(json!({"backupName": "b", "worker": own})).unwrap();
+        let cluster = EtcdCluster::new("a", from_value(json!({})).unwrap());
+        let expected = json!({"serviceAccountName": "backups", "labels": {"a": "1", "b": "2"}, "resources": {},
+            "extraEnv": [{"name": "A", "value": "1"}, {"name": "B", "value": "2"}]});
+        assert_eq!(json!(RestoreSource::from_origin(&origin, &cluster, Some(&backup)).unwrap().worker), expected);
     }
 }

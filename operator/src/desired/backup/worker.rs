@@ -1,6 +1,6 @@
 //! Pods that run `quorate-backup`: its command line, and the Secrets and volumes that it needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, EphemeralVolumeSource, KeyToPath, PersistentVolumeClaimSpec,
@@ -24,6 +24,18 @@ const STORE_CA_DIR: &str = "/etc/quorate/store-ca";
 const CREDENTIALS_DIR: &str = "/etc/quorate/store-credentials";
 const PASSWORD_DIR: &str = "/etc/quorate/root";
 const IDENTITY_DIR: &str = "/etc/quorate/identity";
+
+/// Volumes whose files `quorate-backup` reads only once. It rereads certificates and passwords for the members.
+const STARTUP_VOLUMES: [&str; 3] = ["store-ca", "store-credentials", "identity"];
+
+/// Returns the names of the Secrets whose changes the pod doesn't see until it restarts.
+pub fn startup_secrets(pod: &PodTemplateSpec) -> BTreeSet<&str> {
+    let Some(spec) = &pod.spec else { return BTreeSet::new() };
+    let variables = spec.containers.iter().flat_map(|container| container.env.iter().flatten());
+    let variables = variables.filter_map(|one| Some(one.value_from.as_ref()?.secret_key_ref.as_ref()?.name.as_str()));
+    let volumes = spec.volumes.iter().flatten().filter(|volume| STARTUP_VOLUMES.contains(&volume.name.as_str()));
+    variables.chain(volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref())).collect()
+}
 
 /// A command line, and the environment and volumes that it needs.
 #[derive(Clone, Debug, Default)]

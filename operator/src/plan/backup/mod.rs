@@ -2,6 +2,7 @@
 //! restore drills.
 
 pub mod drill;
+pub mod recovery_point;
 pub mod schedule;
 
 use jiff::civil::DateTime;

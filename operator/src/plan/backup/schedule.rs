@@ -7,12 +7,13 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt;
 
-use super::{is_stuck, time_of};
+use super::{is_stuck, recovery_point, time_of};
 use crate::crd::backup;
 use crate::crd::label;
 use crate::crd::rehearsal::{REHEARSED, RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::{
-    BACKED_UP, ConcurrencyPolicy, Failure, Gap, Phase, RECORDING, RecorderPhase, RecorderStatus, SCHEDULED, Success,
+    BACKED_UP, ConcurrencyPolicy, Failure, Gap, Phase, RECORDING, RECOVERY_POINT_MET, RecorderPhase, RecorderStatus,
+    SCHEDULED, Success,
 };
 use crate::crd::v1alpha1::{
     EtcdBackup, EtcdBackupSchedule, EtcdBackupScheduleStatus, EtcdBackupSpec, EtcdBackupStatus,
@@ -21,7 +22,8 @@ use crate::observe::follower::RecorderReport;
 use crate::plan::cron;
 use crate::plan::readiness::{self, Readiness};
 
-const RECORDER_POLL_INTERVAL: Duration = Duration::from_secs(15);
+/// Requeue interval with a PITR recorder, and after a failure that a changed Secret may fix.
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// Requeue interval without a PITR recorder. A finishing backup triggers a reconcile anyway.
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 /// Poll interval for a missing cluster or Secret, whose creation triggers no reconcile.
@@ -37,6 +39,10 @@ pub struct ObservedSchedule<'a> {
     pub blocker: Option<(&'static str, String)>,
     /// Id of the cluster that exists now, in hexadecimal. `None` until it has formed.
     pub cluster_id: Option<String>,
+    /// When the cluster was created, if it has `bootstrap.auto`. It then needs a backup of its own at once.
+    pub auto_since: Option<Timestamp>,
+    /// Changes with the spec, and with the Secrets that it names.
+    pub settings_hash: String,
     /// Existing EtcdBackups that this schedule has created.
     pub backups: Vec<EtcdBackup>,
     /// Status of the PITR recorder, or why it isn't available.
@@ -64,7 +70,14 @@ pub fn next(observed: &ObservedSchedule<'_>) -> ScheduleDecision {
     decision.status.rehearsal.clone_from(&observed.drill);
     update_history(observed, &mut decision);
     update_recorder_status(observed, &mut decision);
-    decision.wait = if schedule.spec.recorder.is_some() { RECORDER_POLL_INTERVAL } else { IDLE_INTERVAL };
+    let recorder = observed.recorder.as_ref().and_then(|report| report.as_ref().ok());
+    let recorder = recorder.filter(|_| changed_cluster_id(observed, &decision).is_none());
+    decision.status.recovery_point = recovery_point::advance(&decision.status, recorder).map(Time);
+    let is_failing = decision.status.consecutive_failures > 0;
+    if !is_failing || decision.status.settings_hash.is_none() {
+        decision.status.settings_hash = Some(observed.settings_hash.clone());
+    }
+    decision.wait = if schedule.spec.recorder.is_some() || is_failing { POLL_INTERVAL } else { IDLE_INTERVAL };
     let times = match due_times(observed) {
         Ok(times) => times,
         Err(message) => {
@@ -178,20 +191,12 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     let is_first = spec.immediate && decision.status.last_time.is_none();
     let unfinished: Vec<String> =
         observed.backups.iter().filter(|one| is_unfinished(one)).map(ResourceExt::name_any).collect();
-    let gap = uncovered_gap(decision).map(|gap| {
-        (format!("{name}-gap-{}", gap.resumed_at), format!("revisions after {} were not recorded", gap.after))
-    });
-    let unscheduled = gap.or_else(|| {
-        let why = "the last backup is of an earlier cluster with another id".to_owned();
-        // Truncate the cluster id, so that the backup's Job names fit Kubernetes' limit of 63 characters.
-        changed_cluster_id(observed, decision).map(|id| (format!("{name}-of-{}", id.get(..12).unwrap_or(id)), why))
-    });
-    if let Some((name, why)) = unscheduled
+    if let Some((name, why)) = unscheduled(observed, decision)
         && unfinished.is_empty()
-        && decision.status.consecutive_failures == 0
-        // A PITR gap or a changed cluster id triggers only one extra backup. Skip it if its EtcdBackup already exists.
+        // Each cause triggers only one extra backup.
         && observed.backups.iter().all(|backup| backup.name_any() != name)
     {
+        decision.status.settings_hash = Some(observed.settings_hash.clone());
         decision.create = Some(new_backup(observed.schedule, name));
         return Some(format!("it was started at once, because {why}"));
     }
@@ -220,6 +225,35 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     }
     decision.create = Some(new_backup(observed.schedule, format!("{name}-{}", due.strftime("%Y%m%d%H%M%S"))));
     None
+}
+
+/// Returns the name of a backup that can't wait for its due time, and the reason.
+fn unscheduled(observed: &ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<(String, String)> {
+    // The suffixes are truncated, so that the backup's Job names fit Kubernetes' limit of 63 characters.
+    let name = |kind: &str, id: &str| format!("{}-{kind}-{}", observed.schedule.name_any(), id.get(..12).unwrap_or(id));
+    let status = &decision.status;
+    if status.consecutive_failures > 0 {
+        let is_changed = status.settings_hash.as_ref() != Some(&observed.settings_hash);
+        let why = "the spec or a Secret has changed since the last failure".to_owned();
+        return is_changed.then(|| (name("retry", &observed.settings_hash), why));
+    }
+    if let Some(gap) = uncovered_gap(decision) {
+        let name = format!("{}-gap-{}", observed.schedule.name_any(), gap.resumed_at);
+        return Some((name, format!("revisions after {} were not recorded", gap.after)));
+    }
+    if let Some(id) = changed_cluster_id(observed, decision) {
+        return Some((name("of", id), "the last backup is of an earlier cluster with another id".to_owned()));
+    }
+    let spec = &observed.schedule.spec;
+    let since = match &status.last_success {
+        Some(success) => observed.auto_since.filter(|since| success.finished.0 < *since),
+        None if spec.immediate => None,
+        None => {
+            observed.auto_since.or(spec.recorder.as_ref().and(observed.schedule.creation_timestamp()).map(|at| at.0))
+        }
+    };
+    let since = since.filter(|_| observed.cluster_id.is_some())?.as_second().to_string();
+    Some((name("first", &since), "this cluster has no backup yet".to_owned()))
 }
 
 /// Returns the revisions that the PITR recorder missed, unless a later backup covers them.
@@ -285,7 +319,7 @@ fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisi
         && let Some(reported) = &newest.status
         && status.last_success.as_ref().is_none_or(|last| last.finished.0 < finished.0)
     {
-        status.successes += 1;
+        (status.successes, status.consecutive_failures) = (status.successes + 1, 0);
         status.last_success = Some(Success {
             name: newest.name_any(),
             id: reported.id.clone().unwrap_or_default(),
@@ -314,17 +348,26 @@ fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecisi
                 .extend(completed.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
         }
     }
-    let since = status.last_success.as_ref().map(|success| success.finished.0);
-    let newer = |time: &Time| since.is_none_or(|since| time.0 > since);
-    status.consecutive_failures =
-        i32::try_from(failed.iter().filter(|(time, _)| newer(time)).count()).unwrap_or(i32::MAX);
-    if let Some((time, newest)) = failed.last() {
+    count_failures(observed, &failed, decision);
+}
+
+/// Counts in the status, because `failedHistoryLimit` deletes the EtcdBackups. `failed` is sorted by time.
+fn count_failures(observed: &ObservedSchedule<'_>, failed: &[(&Time, &EtcdBackup)], decision: &mut ScheduleDecision) {
+    let status = &mut decision.status;
+    let succeeded = status.last_success.as_ref().map(|success| &success.finished);
+    let counted = status.last_failure.as_ref().map(|failure| &failure.time);
+    let after = |since: Option<&Time>| failed.iter().filter(|(time, _)| Some(*time) > since).count();
+    let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
+    let total = status.consecutive_failures.saturating_add(number(after(succeeded.max(counted))));
+    status.consecutive_failures = total.max(number(after(succeeded)));
+    // A failure is deleted only once a written status has counted it.
+    let limit = usize::try_from(observed.schedule.spec.failed_history_limit).unwrap_or_default();
+    let surplus = failed.len().saturating_sub(limit).min(failed.len() - after(counted));
+    decision.delete.extend(failed.iter().take(surplus).map(|(_, backup)| backup.name_any()));
+    if let Some((time, newest)) = failed.last().filter(|(time, _)| Some(*time) >= counted) {
         let message = newest.status.as_ref().and_then(|status| status.message.clone()).unwrap_or_default();
         status.last_failure = Some(Failure { name: newest.name_any(), time: (*time).clone(), message });
     }
-    let limit = usize::try_from(observed.schedule.spec.failed_history_limit).unwrap_or_default();
-    let surplus = failed.len().saturating_sub(limit);
-    decision.delete.extend(failed.iter().take(surplus).map(|(_, backup)| backup.name_any()));
 }
 
 /// Returns the time at which the backup completed or failed.
@@ -349,7 +392,7 @@ fn update_recorder_status(observed: &ObservedSchedule<'_>, decision: &mut Schedu
             Some(before) if before.phase != RecorderPhase::Starting => {
                 new_status(RecorderPhase::Behind, Some(why.clone()), previous_gap)
             }
-            _ => new_status(RecorderPhase::Starting, None, previous_gap),
+            _ => new_status(RecorderPhase::Starting, Some(why.clone()), previous_gap),
         },
         Some(Ok(reported)) => {
             let gap = reported.gap.clone().or(previous_gap);
@@ -434,18 +477,29 @@ fn finish(
     status.conditions.extend(readiness::conditions(&before, readiness, (reason, &message), generation, now));
     status.phase = Some(phase);
     status.message = Some(message);
+    let (is_met, reason, detail) = recovery_point::condition(observed.schedule, status, now);
+    status.conditions.push(readiness::condition(
+        &before,
+        RECOVERY_POINT_MET,
+        (is_met, reason, &detail),
+        generation,
+        now,
+    ));
+    if let Ok(left) = Duration::try_from(recovery_point::deadline(observed.schedule, status).duration_since(now)) {
+        decision.wait = decision.wait.min(left + Duration::from_secs(1));
+    }
     decision
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use serde_json::{Value, json};
 
     use super::*;
     use crate::desired::backup::job;
     use crate::plan::readiness::tests::kstatus;
 
-    fn schedule(spec: Value, status: Value) -> EtcdBackupSchedule {
+    pub fn schedule(spec: Value, status: Value) -> EtcdBackupSchedule {
         let mut all = json!({"clusterName": "a", "schedule": "0 * * * *", "store": {"s3": {"bucket": "c"}}});
         all.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
         serde_json::from_value(json!({
@@ -481,6 +535,8 @@ mod tests {
             schedule,
             blocker: None,
             cluster_id: None,
+            auto_since: None,
+            settings_hash: "settings".to_owned(),
             backups,
             recorder: None,
             drill: None,
@@ -507,6 +563,32 @@ mod tests {
             created(&decide_at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(),
             Some("s-20261128043000")
         );
+    }
+
+    #[test]
+    fn failures_are_counted_beyond_history_limit_and_retried_once_after_change() {
+        let mut status = json!({"lastTime": "2026-11-28T05:00:00Z", "settingsHash": "settings"});
+        let decide = |status: &Value, backups| {
+            decide_at(&schedule(json!({"failedHistoryLimit": 0}), status.clone()), "2026-11-28T05:30:00Z", backups)
+        };
+        for number in 1..=3 {
+            let backups = || vec![failed("f", &format!("2026-11-28T05:0{number}:00Z"))];
+            for deleted in [0, 1] {
+                let decision = decide(&status, backups());
+                assert_eq!((decision.status.consecutive_failures, decision.delete.len()), (number, deleted));
+                status = json!(decision.status);
+            }
+        }
+        let failing = decide(&status, Vec::new());
+        assert_eq!((failing.status.phase, created(&failing)), (Some(Phase::Failing), None));
+        let met = failing.status.conditions.iter().find(|one| one.type_ == RECOVERY_POINT_MET).unwrap();
+        assert!(met.status == "False" && met.message.contains("no bucket"), "{met:?}");
+
+        status["settingsHash"] = json!("earlier");
+        let retry = decide(&status, Vec::new());
+        assert_eq!(created(&retry).as_deref(), Some("s-retry-settings"));
+        assert_eq!(created(&decide(&json!(retry.status), Vec::new())), None);
+        assert_eq!(decide(&status, vec![completed("c", "2026-11-28T05:20:00Z", 1)]).status.consecutive_failures, 0);
     }
 
     #[test]
@@ -558,6 +640,8 @@ mod tests {
             schedule: &schedule(json!({}), json!({})),
             blocker: Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())),
             cluster_id: None,
+            auto_since: None,
+            settings_hash: "settings".to_owned(),
             backups: Vec::new(),
             recorder: None,
             drill: None,
@@ -600,12 +684,14 @@ mod tests {
         );
         let reported = decide_at(&one, "2026-11-28T05:30:00Z", backups());
         let status = reported.status;
-        assert_eq!(reported.delete, ["old", "f1"]);
+        assert_eq!(reported.delete, ["old"]);
         assert_eq!((status.backups, status.consecutive_failures, status.successes), (2, 2, 1));
         assert_eq!(status.last_success.as_ref().unwrap().name, "new");
         assert_eq!((status.phase, status.message.as_deref()), (Some(Phase::Failing), Some("f2 failed: no bucket")));
         let again = schedule(json!({}), json!(status));
         assert_eq!(decide_at(&again, "2026-11-28T05:30:01Z", backups()).status.successes, 1);
+        let counted = schedule(json!({"failedHistoryLimit": 1}), json!(status));
+        assert_eq!(decide_at(&counted, "2026-11-28T05:30:01Z", backups()).delete, ["f1"]);
     }
 
     #[test]
@@ -668,6 +754,8 @@ mod tests {
                 schedule: &fine,
                 blocker: None,
                 cluster_id: None,
+                auto_since: None,
+                settings_hash: "settings".to_owned(),
                 backups: Vec::new(),
                 recorder: None,
                 drill: drill.ok(),
@@ -694,6 +782,8 @@ mod tests {
                 recorder,
                 drill: None,
                 now: "2026-11-28T05:30:00Z".parse().unwrap(),
+                auto_since: None,
+                settings_hash: "settings".to_owned(),
             })
         };
         let first = || completed("one", "2026-11-28T05:00:05Z", 9);
@@ -720,6 +810,8 @@ mod tests {
             recorder: Some(Ok(RecorderReport { gap: Some(gap), ..RecorderReport::default() })),
             drill: None,
             now: "2026-11-28T06:00:01Z".parse().unwrap(),
+            auto_since: None,
+            settings_hash: "settings".to_owned(),
         });
         assert_eq!(created(&decision).as_deref(), Some("s-20261128060000"));
     }
@@ -736,6 +828,8 @@ mod tests {
                 schedule: &schedule,
                 blocker: None,
                 cluster_id: now,
+                auto_since: None,
+                settings_hash: "settings".to_owned(),
                 backups,
                 recorder: None,
                 drill: None,
@@ -760,6 +854,8 @@ mod tests {
                 schedule: &schedule,
                 blocker: None,
                 cluster_id: Some(cluster_id.to_owned()),
+                auto_since: None,
+                settings_hash: "settings".to_owned(),
                 backups: vec![last.clone()],
                 recorder: None,
                 drill: None,
@@ -802,6 +898,8 @@ mod tests {
             schedule,
             blocker,
             cluster_id: None,
+            auto_since: None,
+            settings_hash: "settings".to_owned(),
             backups: Vec::new(),
             recorder: None,
             drill: None,

@@ -14,7 +14,7 @@ pub mod scale_up;
 use super::recovery::{advice, from_pvcs, migrate, quorum_loss, restore};
 use super::rollout::{rolling_update, takeover, update, version, window};
 use super::step::{Decision, Step, Summary};
-use super::storage::{defrag, deleted_pvc, offline_expansion, quota, volume};
+use super::storage::{defrag, deleted_pvc, offline_expansion, quota, replacement, volume};
 use crate::crd::condition::Reason;
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
@@ -205,6 +205,7 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
         scale_up::add_learner,
         replace::mark_failed_member,
         deleted_pvc::replace,
+        replacement::next,
         scale_down::mark_surplus,
         scale_up::create_member,
         // Volumes grow before the members restart, because the default quota depends on their size.

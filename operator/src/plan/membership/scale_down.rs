@@ -1,6 +1,8 @@
 //! Scale-down and member removal: marks the EtcdMember, transfers leadership, and calls MemberRemove. Then deletes the
 //! pod, the PVC if the reclaim policy says so, and finally the EtcdMember.
 
+use std::cmp::Reverse;
+
 use super::{pods, quorum_rules, replace};
 use crate::crd::condition::Reason;
 use crate::crd::member::{Begins, Leaves};
@@ -163,12 +165,8 @@ pub fn mark_surplus(world: &World, view: &ClusterView) -> Option<Decision> {
 }
 
 /// Returns a sort key: the member with the lowest key is removed first. In order of importance, it favours the leader,
-/// ready members, members alone on their node, and older members.
-fn keep_priority(
-    world: &World,
-    view: &ClusterView,
-    entry: &MemberEntry,
-) -> (bool, bool, bool, std::cmp::Reverse<Option<jiff::Timestamp>>, String) {
+/// ready members, members in a zone with few others, members alone on their node, and older members.
+fn keep_priority(world: &World, view: &ClusterView, entry: &MemberEntry) -> impl Ord + use<> {
     let member = world.member_of(entry);
     let node = member.and_then(|member| member.pod.as_ref()?.spec.as_ref()?.node_name.clone());
     let shares_node = node.is_some()
@@ -180,7 +178,11 @@ fn keep_priority(
             .count()
             > 1;
     let created = member.and_then(|member| member.object.metadata.creation_timestamp.as_ref().map(|time| time.0));
-    (view.leader() == entry.id, view.is_ready(entry.id), !shares_node, std::cmp::Reverse(created), entry.name.clone())
+    let zone = |entry: &MemberEntry| world.zones.get(&world.member_of(entry)?.name());
+    let staying = world.local_voters(view).filter(|other| !world.is_marked_for_removal(other));
+    let in_zone = staying.filter(|other| zone(other).is_some() && zone(other) == zone(entry)).count();
+    let (is_leader, is_ready) = (view.leader() == entry.id, view.is_ready(entry.id));
+    (is_leader, is_ready, Reverse(in_zone), !shares_node, Reverse(created), entry.name.clone())
 }
 
 #[cfg(test)]
@@ -232,5 +234,21 @@ mod tests {
     fn scale_down_removes_unready_member_first() {
         let is_next = for_member(1, |world, member| next(world).step.unwrap().member() == Some(&member.name()));
         assert_allowed_by(is_next, &[Replicas(2)], &[Down(1)]);
+    }
+
+    #[test]
+    fn scale_down_keeps_one_member_in_each_zone() {
+        use crate::plan::fixture::Sim;
+        for leader in 0..5 {
+            let mut sim = Sim::converged(5);
+            let zones = sim.entries.iter().zip(["a", "b", "c", "a", "b"]);
+            sim.zones = zones.map(|(entry, zone)| (entry.name.clone(), zone.to_owned())).collect();
+            sim.leader = sim.entries[leader].id;
+            sim.scale(3);
+            sim.converge();
+            let mut kept: Vec<_> = sim.entries.iter().map(|entry| &sim.zones[&entry.name]).collect();
+            kept.sort();
+            assert_eq!(kept, ["a", "b", "c"], "{leader}");
+        }
     }
 }

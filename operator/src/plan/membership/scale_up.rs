@@ -57,7 +57,8 @@ pub fn await_first_member(world: &World, why: &str) -> Decision {
     };
     let blocker = world.members.iter().find_map(|member| member.blocked_reason(world.now));
     let has_failed = |pod: &Pod| pod::fetch_message(pod).is_some_and(|message| job::parse_failure(&message).is_some());
-    let is_wrong = world.restore.is_none() && world.members.iter().filter_map(|one| one.pod.as_ref()).any(has_failed);
+    let is_fixed = world.restore.is_none() && world.cluster.spec.auto_bootstrap().is_none();
+    let is_wrong = is_fixed && world.members.iter().filter_map(|one| one.pod.as_ref()).any(has_failed);
     let remedy = if is_wrong {
         "; spec.bootstrap can't be changed: if it is wrong, delete this EtcdCluster, which has no data yet, and create \
          it again"

@@ -25,9 +25,26 @@ fn bootstrapping(message: String) -> Summary {
     Summary::new(Phase::Forming, Reason::Restoring, message)
 }
 
-/// Returns `bootstrap.volumes`, unless the cluster has already formed.
+/// Returns `bootstrap.volumes`, or what `bootstrap.auto` implies, unless the cluster has already formed.
 fn pending_spec(world: &World) -> Option<&Volumes> {
-    world.cluster.spec.kept_volumes().filter(|_| world.cluster.formed_id().is_none())
+    static ALL: Volumes = Volumes { claims: Vec::new() };
+    let has_pvcs = match world.members.first() {
+        Some(member) => !pods::may_start_empty(member),
+        None => world.has_volumes() && candidates(world).next().is_some(),
+    };
+    let implied = world.cluster.spec.auto_bootstrap().filter(|_| has_pvcs).map(|_| &ALL);
+    world.cluster.spec.kept_volumes().or(implied).filter(|_| world.cluster.formed_id().is_none())
+}
+
+/// Returns whether the cluster is forming from retained PVCs.
+pub fn is_in_progress(world: &World) -> bool {
+    pending_spec(world).is_some()
+}
+
+/// Returns the retained PVCs. `bootstrap.auto` skips those that Kubernetes is about to delete with their owner.
+fn candidates(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
+    let is_auto = world.cluster.spec.auto_bootstrap().is_some();
+    world.retained_pvcs.iter().filter(move |pvc| !is_auto || pvc.owner_references().is_empty())
 }
 
 /// Creates the EtcdMember for the next retained PVC, or reports why that isn't possible.
@@ -42,7 +59,10 @@ pub fn next(world: &World) -> Option<Decision> {
             )
         }
         Err(why) if world.members.is_empty() => {
-            let message = format!("bootstrap.volumes: {why}");
+            let message = match world.cluster.spec.auto_bootstrap() {
+                Some(_) => format!("bootstrap.auto: {why}. Or delete these PVCs, to start from the store"),
+                None => format!("bootstrap.volumes: {why}"),
+            };
             Some(Summary::new(Phase::Invalid, Reason::Restoring, message).waiting())
         }
         Err(_) => None,
@@ -67,7 +87,7 @@ fn select<'a>(world: &'a World, spec: &Volumes) -> Result<Vec<&'a PersistentVolu
         return spec.claims.iter().filter(|pvc| !has_member(pvc)).map(find).collect();
     }
     let mut origins: BTreeMap<Option<&String>, Vec<&PersistentVolumeClaim>> = BTreeMap::new();
-    for pvc in &world.retained_pvcs {
+    for pvc in candidates(world) {
         origins.entry(pvc.annotations().get(label::DATA_OF)).or_default().push(pvc);
     }
     // The `DATA_OF` annotation names the cluster whose data a PVC holds. Ignore PVCs without it, such as those of

@@ -5,7 +5,6 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 
-use crate::crd::bootstrap::Origin;
 use crate::crd::restore::{Phase, RESTORED};
 use crate::crd::status;
 use crate::crd::storage::{Medium, Policy};
@@ -278,6 +277,7 @@ fn fetch(observed: &ObservedRestore<'_>, before: EtcdRestoreStatus) -> RestoreDe
             let restored = report.as_ref().and_then(|report| report.get("restored"));
             let mut status = before;
             status.restored = restored.and_then(|restored| serde_json::from_value(restored.clone()).ok());
+            status.warning = restored.and_then(|restored| Some(restored.get("warning")?.as_str()?.to_owned()));
             status.started = Some(Time(observed.now));
             let message = "the backup's data has been fetched; the old members are being stopped".to_owned();
             set_phase(observed, status, Phase::Restoring, "Restoring", message)
@@ -343,7 +343,7 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
                 "; no volume of the old members is left, because their PVCs were deleted".to_owned()
             }
         };
-        let warning = spec.origin.as_ref().map(pitr_auth_warning).unwrap_or_default();
+        let warning = before.warning.as_ref().map(|warning| format!("; {warning}")).unwrap_or_default();
         let message = format!("the cluster has the backup's data{kept}{warning}");
         return RestoreDecision { fetch, ..set_phase(observed, before, Phase::Completed, "Completed", message) };
     }
@@ -359,18 +359,6 @@ fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus)
     }
     let message = status.message.unwrap_or_else(|| "the data of the cluster is being replaced".to_owned());
     RestoreDecision { fetch, ..set_phase(observed, before, Phase::Restoring, "Restoring", message) }
-}
-
-/// Returns a warning to append to the message of a point-in-time restore (PITR). The recorder captures key changes, but
-/// not auth changes.
-pub fn pitr_auth_warning(origin: &Origin) -> &'static str {
-    match &origin.select {
-        Some(select) if select.time.is_some() || select.revision.is_some() => {
-            "; check users, roles and passwords: they are as at the backup, so users that were deleted after it exist \
-             again"
-        }
-        _ => "",
-    }
 }
 
 fn set_phase(

@@ -4,11 +4,13 @@
 //! While peer TLS is switched on or off, a member whose peer URL has just changed restarts first. Until then, no peer
 //! can open a new connection to it.
 
-use super::{canary, update};
+use super::{canary, resize, update};
 use crate::crd::condition::{self, Reason};
+use crate::crd::label;
 use crate::crd::member::Leaves;
 use crate::crd::status::Phase;
 use crate::crd::v1alpha1::EtcdClusterStatus;
+use crate::desired::pod::auto_bootstrap_hash;
 use crate::observe::{ClusterView, Member, MemberEntry, World, pod};
 use crate::plan::membership::replace::delete_pod;
 use crate::plan::membership::{peer_tls, pods, quorum_rules, scale_down};
@@ -27,13 +29,22 @@ pub fn has_stale_spec(world: &World, member: &Member) -> bool {
 
 /// Returns whether recreating the pod would apply new settings or complete a volume expansion.
 fn would_restart_help(world: &World, member: &Member) -> bool {
-    volume::needs_restart(member, world.now) || has_stale_spec(world, member)
+    volume::needs_restart(member, world.now) || resize::has_failed(world, member) || has_stale_spec(world, member)
+}
+
+/// Returns whether `bootstrap.auto` was edited while the first member waits for its data.
+fn has_stale_bootstrap(world: &World, member: &Member) -> bool {
+    let pod = member.pod.as_ref().filter(|pod| !pod::is_terminating(pod) && world.cluster.formed_id().is_none());
+    let built_from = pod.and_then(|pod| pod.metadata.annotations.as_ref()?.get(label::AUTO_BOOTSTRAP));
+    built_from.is_some_and(|hash| Some(hash) != auto_bootstrap_hash(&world.cluster).as_ref())
 }
 
 /// Returns whether the member must restart now, for a spec change or a volume expansion. If only an operator upgrade
 /// made the pod outdated, the restart waits for this cluster's turn in the canary rollout.
 fn is_outdated(world: &World, member: &Member) -> bool {
-    volume::needs_restart(member, world.now) || has_stale_spec(world, member) && !update::defers_restarts(world)
+    volume::needs_restart(member, world.now)
+        || resize::has_failed(world, member)
+        || has_stale_spec(world, member) && !update::defers_restarts(world)
 }
 
 /// Returns whether this member already has the new spec while others don't. If it crashes, the new spec may be the
@@ -50,7 +61,7 @@ pub fn restart_stuck_pod(world: &World) -> Option<Decision> {
         let keeps_data = world.has_volumes() || world.cluster_id().is_none() && pods::may_start_empty(member);
         member.pod.as_ref().is_some_and(pod::is_stuck)
             && keeps_data
-            && would_restart_help(world, member)
+            && (would_restart_help(world, member) || has_stale_bootstrap(world, member))
             && !pods::is_removed(world, member)
             && !deleted_pvc::must_run(world, member)
     };
@@ -86,6 +97,9 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
         let why = other.pod.as_ref().and_then(pod::blocked_reason).unwrap_or_else(|| "it is starting".to_owned());
         let message = format!("restarts left: {left}; waiting for {} to serve ({why})", other.name());
         return Some(rolling(message).waiting());
+    }
+    if let Some(step) = resize::step(world, candidate) {
+        return Some(rolling(format!("{name} is resized in place; {left} to go")).with_step(step));
     }
     if !quorum_rules::can_restart(view, id) {
         return Some(

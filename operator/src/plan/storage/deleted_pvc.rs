@@ -4,7 +4,7 @@
 //! The affected members keep serving and are replaced one at a time. No pod is deleted, not even that of a removed
 //! member, until a quorum has all data on live (not terminating) PVCs.
 
-use super::pv;
+use super::{pv, replacement};
 use crate::crd::condition::Reason;
 use crate::crd::member::{Begins, Leaves};
 use crate::crd::repair::Auto;
@@ -113,7 +113,7 @@ pub fn replicas_with_surge(world: &World, view: &ClusterView) -> usize {
     let is_waiting = view.voters().any(|entry| waits(&entry));
     let is_needed = next_to_replace(world, view).is_some_and(|(_, entry)| !is_redundant(world, view, entry));
     if !is_waiting && !is_needed {
-        return wanted;
+        return wanted + replacement::surge(world, view);
     }
     let own = VoterCounts::new(world, remaining(world, view).filter(|entry| world.is_local(entry)));
     (own.durable + own.terminating + 1).clamp(wanted, wanted + 2)

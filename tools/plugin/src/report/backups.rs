@@ -24,7 +24,9 @@ pub struct Backups {
     pub oldest: Option<Time>,
     /// Start of the PITR window, if continuous backup is running.
     pub recorded_from: Option<Time>,
-    /// The schedule's status message. `None` while the schedule is ready and idle.
+    /// Time of the newest state that can be restored.
+    pub recovery_point: Option<Time>,
+    /// The schedule's problem, or else its status message. `None` while the schedule is ready and idle.
     pub message: Option<String>,
 }
 
@@ -55,13 +57,17 @@ fn scheduled(found: &ClusterObjects, schedule: &EtcdBackupSchedule, completed: &
     let id = found.cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref());
     let continued = completed.iter().filter(|backup| is_recording && backup.cluster_id.as_ref() == id);
     let is_ready = status.conditions.iter().any(|one| one.type_ == condition::READY && one.status == "True");
+    let problem = [schedule::RECOVERY_POINT_MET, schedule::RECORDING].into_iter().find_map(|type_| {
+        status.conditions.iter().find(|one| one.type_ == type_ && one.status == "False").map(|one| one.message.clone())
+    });
     Backups {
         schedule: Some(schedule.name_any()),
         phase: status.phase,
         last_success: status.last_success.map(|success| success.finished).or(summary.last_success.clone()),
         next: status.next_time.and_then(|time| time.parse().ok()).map(Time),
         recorded_from: continued.filter_map(|backup| backup.finished.clone()).min(),
-        message: status.message.filter(|_| !is_ready || status.phase != Some(schedule::Phase::Waiting)),
+        recovery_point: status.recovery_point,
+        message: problem.or(status.message.filter(|_| !is_ready || status.phase != Some(schedule::Phase::Waiting))),
         ..summary
     }
 }

@@ -1,0 +1,104 @@
+//! Applies the same manifests on the first day and after each disaster.
+
+use std::time::{Duration, Instant};
+
+use etcd_client::GetOptions;
+use quorate_e2e::kubernetes::{OperatorEnv, bucket};
+use serde_json::{Value, json};
+
+use crate::support::namespace::{Namespace, condition, resource, single_member_spec, text};
+use crate::support::writer::THINK_TIME;
+
+const CLUSTER: &str = "etcdclusters/sample";
+const SCHEDULE: &str = "etcdbackupschedules/yearly";
+const RECORDING_INTERVAL: Duration = Duration::from_secs(1);
+
+async fn apply_manifests(env: &OperatorEnv) {
+    let cluster = single_member_spec(json!({"bootstrap": {"auto": {"store": bucket::store()}}}));
+    let recorder = json!({"intervalMs": RECORDING_INTERVAL.as_millis()});
+    let schedule =
+        json!({"clusterName": "sample", "store": bucket::store(), "schedule": "0 0 29 2 *", "recorder": recorder});
+    for object in [resource("EtcdCluster", "sample", cluster), resource("EtcdBackupSchedule", "yearly", schedule)] {
+        env.apply(&object.to_string()).await.unwrap();
+    }
+}
+
+async fn wait_until_protected(namespace: Namespace<'_>) -> Value {
+    let cluster = namespace.ready(CLUSTER).await;
+    let is_met = |schedule: &Value| {
+        let backed_up = text(&schedule["status"]["lastSuccess"]["finished"]);
+        condition(schedule, "RecoveryPointMet")["status"] == "True"
+            && backed_up >= text(&cluster["metadata"]["creationTimestamp"])
+    };
+    namespace.until("a backup of this cluster", SCHEDULE, is_met).await;
+    cluster
+}
+
+/// Deletes the namespace under a writer. Returns how many of its puts must have been recorded.
+async fn delete_under_writer(env: &OperatorEnv, prefix: &'static str) -> i64 {
+    let (netns, dial) = (env.netns_runtime().unwrap(), env.dial("sample").await.unwrap());
+    let (sender, mut acknowledged) = tokio::sync::watch::channel(Vec::new());
+    let write = async move {
+        for number in 0.. {
+            let Ok(mut client) = dial.connect(0).await else { continue };
+            if client.put(format!("{prefix}{number:06}"), "", None).await.is_ok() {
+                sender.send_modify(|times| times.push(Instant::now()));
+            }
+            tokio::time::sleep(THINK_TIME).await;
+        }
+    };
+    let writer = netns.enter(|| tokio::spawn(write));
+    acknowledged.wait_for(|times| times.len() >= 60).await.unwrap();
+    let disaster = Instant::now();
+    Namespace::of(env).remove().await;
+    writer.abort();
+    let count = acknowledged.borrow().iter().filter(|time| **time + RECORDING_INTERVAL < disaster).count();
+    i64::try_from(count).unwrap()
+}
+
+async fn count(env: &OperatorEnv, prefix: &'static str) -> i64 {
+    let dial = env.dial("sample").await.unwrap();
+    // This also waits for the Service's endpoint.
+    Namespace::of(env).put("sample", "probe", "").await;
+    let options = Some(GetOptions::new().with_prefix().with_count_only());
+    let read = async move { dial.connect(0).await.unwrap().get(prefix, options).await.unwrap().count() };
+    env.netns_runtime().unwrap().run(read).await.unwrap()
+}
+
+pub async fn same_manifests_bring_cluster_back_from_pvcs_and_twice_from_store(env: &mut OperatorEnv) {
+    let namespace = Namespace::of(env);
+    apply_manifests(env).await;
+    let empty = wait_until_protected(namespace).await;
+    assert!(empty["status"]["restored"].is_null(), "{empty:#}");
+    let first = delete_under_writer(env, "first/").await;
+
+    // The cluster waits while the store refuses it.
+    Namespace::empty(&env.kubernetes, env.namespace).await;
+    let wrong = json!({"accessKeyId": bucket::KEY_ID, "secretAccessKey": "wrong"});
+    namespace.post("secrets", json!({"metadata": {"name": "store"}, "stringData": wrong})).await;
+    apply_manifests(env).await;
+    let names_cause = |cluster: &Value| text(&cluster["status"]["message"]).contains("SignatureDoesNotMatch");
+    let waiting = namespace.until("the cause", CLUSTER, names_cause).await;
+    assert!(waiting["status"]["clusterId"].is_null(), "{waiting:#}");
+    namespace.delete("secrets/store").await;
+    namespace.add_bucket_credentials().await;
+    wait_until_protected(namespace).await;
+    let kept = count(env, "first/").await;
+    assert!(kept >= first, "{kept} of {first}");
+    let second = delete_under_writer(env, "second/").await;
+
+    Namespace::create(&env.kubernetes, env.namespace).await;
+    apply_manifests(env).await;
+    let restored = wait_until_protected(namespace).await;
+    assert_eq!(count(env, "first/").await, kept);
+    assert!(count(env, "second/").await >= second);
+
+    // Retained PVCs come before the store.
+    namespace.delete(CLUSTER).await;
+    apply_manifests(env).await;
+    let from_pvcs = wait_until_protected(namespace).await;
+    assert_eq!(from_pvcs["status"]["clusterId"], restored["status"]["clusterId"]);
+    assert_eq!(count(env, "first/").await, kept);
+    namespace.patch_spec(CLUSTER, json!({"bootstrap": null})).await;
+    namespace.ready(CLUSTER).await;
+}

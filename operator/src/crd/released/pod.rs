@@ -1,0 +1,102 @@
+//! The struct of `spec.podTemplate` in the releases up to 0.1.2.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{
+    Affinity, Container, PodSecurityContext, Toleration, TopologySpreadConstraint, Volume,
+};
+use kube::KubeSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::crd::pod::AntiAffinity;
+use crate::crd::v1alpha1::pod::grace;
+
+/// Settings of the members' pods.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PodTemplate {
+    /// Additional labels. The operator's own labels take precedence. A change of `labels` or `annotations` triggers a
+    /// rolling restart.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+
+    /// Additional annotations. A new value of `quorate.io/restarted-at` triggers a rolling restart.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+
+    /// Whether two members may run on the same node: `Preferred` avoids it if possible, `Required` forbids it,
+    /// `Disabled` leaves it to the scheduler.
+    #[serde(default)]
+    pub anti_affinity: AntiAffinity,
+
+    /// Affinity of the pods. It replaces the rules of `antiAffinity`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<Affinity>,
+
+    /// Topology spread constraints, to distribute members across zones and nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
+
+    /// Labels that a node must have to run a member.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub node_selector: BTreeMap<String, String>,
+
+    /// Node taints that the members tolerate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub tolerations: Vec<Toleration>,
+
+    /// Priority class of the pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub priority_class_name: Option<String>,
+
+    /// Security context of the pods. It replaces the operator's default, which meets the Pod Security level
+    /// `restricted`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security_context: Option<PodSecurityContext>,
+
+    /// Init containers, for example to prepare the data volume, which is named `data`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    #[x_kube(validation = Rule::new("self.all(c, c.name != 'etcd')").message("podTemplate.initContainers: the name etcd is reserved"))]
+    pub init_containers: Vec<Container>,
+
+    /// Sidecar containers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    #[x_kube(validation = Rule::new("self.all(c, c.name != 'etcd')").message("podTemplate.containers: the name etcd is reserved"))]
+    pub containers: Vec<Container>,
+
+    /// Volumes for `initContainers` and `containers`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.all(v, !(v.name in ['data', 'server-tls', 'peer-tls']))").message("podTemplate.volumes: the names data, server-tls and peer-tls are reserved"))]
+    pub volumes: Vec<Volume>,
+
+    /// Grace period in seconds for a member to transfer leadership and shut down.
+    #[serde(default = "grace")]
+    #[schemars(range(min = 1, max = 3600))]
+    pub termination_grace_period_seconds: i64,
+}
+
+impl Default for PodTemplate {
+    fn default() -> Self {
+        Self {
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            anti_affinity: AntiAffinity::default(),
+            affinity: None,
+            topology_spread_constraints: Vec::new(),
+            node_selector: BTreeMap::new(),
+            tolerations: Vec::new(),
+            priority_class_name: None,
+            security_context: None,
+            init_containers: Vec::new(),
+            containers: Vec::new(),
+            volumes: Vec::new(),
+            termination_grace_period_seconds: grace(),
+        }
+    }
+}

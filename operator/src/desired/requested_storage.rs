@@ -1,0 +1,59 @@
+//! Tells an edit of `spec.storage` from a PVC that differs for another reason.
+//!
+//! Users expand PVCs by hand, and Velero maps StorageClasses. Neither may replace a member. So each PVC has an
+//! annotation with the spec that it last matched.
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt;
+use serde_json::json;
+
+use super::quantity;
+use crate::crd::label;
+use crate::crd::storage::Storage;
+
+/// Returns the value of the annotation [`label::REQUESTED_STORAGE`].
+pub fn annotation(storage: &Storage) -> String {
+    json!([storage.storage_class_name, storage.size]).to_string()
+}
+
+/// Returns whether the spec was edited to a class or size that this PVC can't get.
+pub fn needs_new_pvc(storage: &Storage, pvc: &PersistentVolumeClaim) -> bool {
+    let matched = pvc.annotations().get(label::REQUESTED_STORAGE).and_then(|text| serde_json::from_str(text).ok());
+    let (Some::<(Option<String>, Quantity)>((class, size)), Some(spec)) = (matched, &pvc.spec) else { return false };
+    let is_other_class = class != storage.storage_class_name && spec.storage_class_name != storage.storage_class_name;
+
+    let request = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()?.get("storage"));
+    let capacity = pvc.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage"));
+    let limit = quantity::bytes(storage.max_size.as_ref().unwrap_or(&storage.size));
+    // After a failed expansion, only the request is too large.
+    let is_too_large = request.into_iter().chain(capacity).all(|size| quantity::bytes(size) > limit);
+    is_other_class || is_too_large && quantity::bytes(&size) > quantity::bytes(&storage.size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_edit_needs_a_new_pvc() {
+        let storage = |class: &str, size: &str| {
+            serde_json::from_value::<Storage>(json!({"storageClassName": class, "size": size})).unwrap()
+        };
+        for case @ (before, after, (class, request, capacity), expected) in [
+            (("a", "8Gi"), ("b", "8Gi"), ("a", "8Gi", "8Gi"), true),
+            (("a", "8Gi"), ("a", "4Gi"), ("a", "8Gi", "8Gi"), true),
+            (("a", "8Gi"), ("a", "9Gi"), ("mapped", "16Gi", "16Gi"), false),
+            (("a", "8Gi"), ("mapped", "8Gi"), ("mapped", "8Gi", "10Gi"), false),
+            (("a", "16Gi"), ("a", "8Gi"), ("a", "16Gi", "8Gi"), false),
+        ] {
+            let pvc = json!({
+                "metadata": {"annotations": {label::REQUESTED_STORAGE: annotation(&storage(before.0, before.1))}},
+                "spec": {"storageClassName": class, "resources": {"requests": {"storage": request}}},
+                "status": {"capacity": {"storage": capacity}},
+            });
+            let found = needs_new_pvc(&storage(after.0, after.1), &serde_json::from_value(pvc).unwrap());
+            assert_eq!(found, expected, "{case:?}");
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Decides which EtcdUsers get access to a cluster, and what they add to its accounts and its policy.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use kube::ResourceExt;
+use quorate_format::prefix_end;
+
+use super::auth::{self, DeclaredAccounts};
+use super::readiness::{self, Readiness};
+use crate::crd::policy::{Quota, Rules, UserLimit};
+use crate::crd::tls::Mode;
+use crate::crd::v1alpha1::{
+    AllowedNamespace, Authentication, EtcdCluster, EtcdUser, EtcdUserStatus, UserLimits, UserQuota,
+};
+use crate::desired;
+use crate::observe::members::auth::Password;
+
+/// The cluster's status and its saved-state annotation list every account.
+const MAX_USERS: usize = 500;
+
+/// Why an EtcdUser has no access.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub reason: &'static str,
+    pub message: String,
+}
+
+/// An EtcdUser that gets access.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Admitted {
+    pub user: EtcdUser,
+    pub password: Password,
+}
+
+/// Returns whether the EtcdUser names this cluster, and its namespace may use it.
+pub fn belongs_to(cluster: &EtcdCluster, user: &EtcdUser) -> bool {
+    user.spec.cluster_name == cluster.name_any()
+        && Some(user.cluster_namespace()) == cluster.namespace()
+        && (user.namespace() == cluster.namespace() || allowed(cluster, user).is_some())
+}
+
+fn allowed<'a>(cluster: &'a EtcdCluster, user: &EtcdUser) -> Option<&'a AllowedNamespace> {
+    cluster.spec.allowed_namespaces.iter().find(|one| Some(&one.name) == user.metadata.namespace.as_ref())
+}
+
+/// Describes an EtcdUser that belongs to no cluster. Other namespaces don't learn whether the cluster exists.
+pub fn without_cluster(user: &EtcdUser) -> Refusal {
+    let (name, namespace) = (&user.spec.cluster_name, user.cluster_namespace());
+    let message = match user.namespace().filter(|own| *own != namespace) {
+        Some(own) => format!("there is no EtcdCluster {name} in {namespace} whose spec.allowedNamespaces lists {own}"),
+        None => format!("there is no EtcdCluster {name} in this namespace"),
+    };
+    Refusal { reason: "ClusterMissing", message }
+}
+
+/// Returns why the user at this position in `users` is refused. They belong to the cluster, and the oldest is first.
+pub fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], at: usize) -> Option<Refusal> {
+    let (user, tls) = (users.get(at)?, &cluster.spec.tls);
+    let refuse = |reason, message: &str| Some(Refusal { reason, message: message.to_owned() });
+    if !cluster.spec.auth.enabled {
+        return refuse("AuthOff", "set spec.auth.enabled in the EtcdCluster: without it, any client has full access");
+    }
+    if at >= MAX_USERS {
+        return refuse("TooManyUsers", &format!("a cluster has at most {MAX_USERS} EtcdUsers: delete another one"));
+    }
+    match (tls.client.mode, desired::user::authentication(user, cluster)) {
+        (Mode::Disabled, Authentication::Certificate) => {
+            refuse("TLSUnsupported", "the cluster has no client TLS: set spec.authentication to Password")
+        }
+        (Mode::Secret | Mode::CertManager, _) => refuse(
+            "TLSUnsupported",
+            "the operator issues certificates only with tls.client.mode Auto: declare the user in the EtcdCluster's \
+             spec.auth.users, and issue its certificate yourself",
+        ),
+        // Such members accept any certificate of their CA as a peer's.
+        (Mode::Auto, _) if tls.peer.mode == Mode::Auto && cluster.spec.spanning().is_some() => {
+            refuse("TLSUnsupported", "a spanning cluster needs another CA for its peers: set tls.peer.mode")
+        }
+        (Mode::Auto | Mode::Disabled, _) => {
+            let message = user.spec.prefixes.iter().find_map(|one| forbidden(cluster, users, user, &one.prefix))?;
+            Some(Refusal { reason: "PrefixNotAllowed", message })
+        }
+    }
+}
+
+/// Checks a prefix of another namespace. Only what the cluster's own namespace declares counts, so no tenant can
+/// displace another.
+fn forbidden(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser, prefix: &str) -> Option<String> {
+    let own = allowed(cluster, user).filter(|_| user.namespace() != cluster.namespace())?;
+    if !own.prefixes.iter().any(|allowed| prefix.starts_with(allowed)) {
+        return Some(format!(
+            "the prefixes of this namespace must begin with one of {:?}, unlike {prefix:?}",
+            own.prefixes
+        ));
+    }
+    let others = cluster.spec.allowed_namespaces.iter().filter(|other| other.name != own.name);
+    let local = users.iter().filter(|other| other.namespace() == cluster.namespace());
+    let local = local.flat_map(|other| &other.spec.prefixes).map(|one| &one.prefix);
+    let roles = cluster.spec.auth.roles.iter().flat_map(|role| &role.permissions);
+    // An empty prefix is that of an administrator.
+    let roles = roles.filter_map(|one| one.prefix.as_ref().or(one.key.as_ref())).filter(|start| !start.is_empty());
+    let mut taken = others.flat_map(|other| &other.prefixes).chain(local).chain(roles);
+    taken.any(|other| other.starts_with(prefix) || prefix.starts_with(other)).then(|| {
+        format!("{prefix:?} overlaps the keys of another namespace or role: choose another prefix, or ask the cluster's owner")
+    })
+}
+
+/// Adds a user and a role for each EtcdUser.
+pub fn add_accounts(accounts: &mut DeclaredAccounts, admitted: &[Admitted]) {
+    for Admitted { user, password } in admitted {
+        let name = desired::user::account(user);
+        let range = |prefix: &str| (prefix.as_bytes().to_vec(), prefix_end(prefix.as_bytes()).into());
+        accounts
+            .roles
+            .insert(name.clone(), user.spec.prefixes.iter().map(|one| (range(&one.prefix), one.access)).collect());
+        accounts.users.insert(name.clone(), auth::User { password: password.clone(), roles: BTreeSet::from([name]) });
+    }
+    accounts.has_user_resources = true;
+}
+
+/// Adds the quotas and limits of the EtcdUsers. Of several rules for one prefix or user, the first one stays.
+pub fn add_rules<'a>(rules: &mut Rules, users: impl IntoIterator<Item = &'a EtcdUser>) {
+    let mut prefixes: BTreeSet<String> = rules.quotas.iter().map(|rule| rule.prefix.clone()).collect();
+    for user in users {
+        for one in &user.spec.prefixes {
+            if let Some(UserQuota { max_keys, max_bytes, max_history_bytes }) = one.quota.clone()
+                && prefixes.insert(one.prefix.clone())
+            {
+                rules.quotas.push(Quota { prefix: one.prefix.clone(), max_keys, max_bytes, max_history_bytes });
+            }
+        }
+        let name = desired::user::account(user);
+        if let Some(UserLimits { reads_per_second, writes_per_second, max_expensive_ranges }) = user.spec.limits
+            && rules.user_limits.iter().all(|rule| rule.user != name)
+        {
+            rules.user_limits.push(UserLimit { user: name, reads_per_second, writes_per_second, max_expensive_ranges });
+        }
+    }
+}
+
+/// A refusal is never `Stalled`, because another resource in the same `kubectl apply` may end it.
+pub fn status(user: &EtcdUser, refusal: Option<Refusal>, now: Timestamp) -> EtcdUserStatus {
+    let (readiness, reason, message) = match refusal {
+        Some(Refusal { reason, message }) => (Readiness::InProgress, reason, message),
+        None => (Readiness::Ready, "AsWanted", format!("Secret {} gives access", user.secret_name())),
+    };
+    let (before, generation) = (user.status.clone().unwrap_or_default().conditions, user.metadata.generation);
+    EtcdUserStatus {
+        observed_generation: generation,
+        conditions: readiness::conditions(&before, readiness, (reason, &message), generation, now),
+        message: Some(message),
+        user_name: Some(desired::user::account(user)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn cluster(more: Value) -> EtcdCluster {
+        let role = json!({"name": "r", "permissions": [{"access": "Read", "prefix": ""}, {"access": "Read", "key": "a/role/k"}]});
+        let allowed = json!([{"name": "a", "prefixes": ["a/", "both/"]}, {"name": "b", "prefixes": ["both/b/"]}]);
+        let mut spec = json!({"auth": {"enabled": true, "roles": [role]}, "allowedNamespaces": allowed});
+        spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        from_value(json!({"metadata": {"name": "c", "namespace": "home"}, "spec": spec})).unwrap()
+    }
+
+    fn user(namespace: &str, prefix: &str) -> EtcdUser {
+        let prefixes = json!([{"prefix": prefix, "quota": {"maxKeys": 5}}]);
+        let spec = json!({"clusterName": "c", "clusterNamespace": "home", "prefixes": prefixes});
+        from_value(json!({"metadata": {"name": "u", "namespace": namespace, "uid": "12345678-9"}, "spec": spec}))
+            .unwrap()
+    }
+
+    #[test]
+    fn other_namespace_gets_only_its_own_allowed_prefixes() {
+        let cluster = cluster(json!({}));
+        assert_eq!(["home", "a", "other"].map(|name| belongs_to(&cluster, &user(name, "a/"))), [true, true, false]);
+        for case @ (namespace, prefix, is_admitted) in [
+            ("a", "a/app/", true),
+            ("a", "both/a/", true),
+            ("a", "a", false),
+            ("a", "both/", false),
+            ("a", "both/b/c", false),
+            ("a", "a/local/x", false),
+            ("a", "a/role/", false),
+            ("home", "both/", true),
+        ] {
+            let found = refusal(&cluster, &[user(namespace, prefix), user("home", "a/local/")], 0);
+            assert_eq!(found.map(|one| one.reason), (!is_admitted).then_some("PrefixNotAllowed"), "{case:?}");
+        }
+    }
+
+    #[test]
+    fn no_certificate_is_issued_if_it_would_give_more_access() {
+        let spanning = json!({"spanning": {"peerUrl": "p", "clientUrl": "c"}});
+        for (spec, expected) in [(json!({"auth": {}}), "AuthOff"), (json!({"bootstrap": spanning}), "TLSUnsupported")] {
+            assert_eq!(refusal(&cluster(spec), &[user("home", "a/")], 0).unwrap().reason, expected);
+        }
+    }
+
+    #[test]
+    fn quota_of_the_cluster_takes_precedence() {
+        let mut rules: Rules = from_value(json!({"quotas": [{"prefix": "a/", "maxKeys": 1}]})).unwrap();
+        add_rules(&mut rules, &[user("a", "a/"), user("a", "a/b/")]);
+        assert_eq!(json!(rules.quotas), json!([{"prefix": "a/", "maxKeys": 1}, {"prefix": "a/b/", "maxKeys": 5}]));
+    }
+
+    #[test]
+    fn account_fits_common_name_and_keeps_its_uid() {
+        assert_eq!(desired::user::account(&user("a", "a/")), "etcduser/a/u/12345678");
+        let long = desired::user::account(&user(&"n".repeat(63), "a/"));
+        assert!(long.len() == 64 && long.ends_with("/12345678"), "{long}");
+    }
+}
