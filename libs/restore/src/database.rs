@@ -18,7 +18,6 @@ use crate::{Cluster, Error};
 /// etcd's buckets that a restore rewrites.
 const REWRITTEN_BUCKETS: [&str; 5] = ["key", "lease", "meta", "members", "members_removed"];
 const KEY_BUCKET: &str = "key";
-const USER_BUCKET: &str = "authUsers";
 const MEMBERSHIP_BUCKETS: [&str; 2] = ["members", "members_removed"];
 /// Rows of the bucket `meta` with the revisions of the last scheduled and the last finished compaction.
 const COMPACTION_KEYS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
@@ -33,9 +32,12 @@ pub struct Contents<'a> {
     pub bump_revision: Option<u64>,
     /// Overrides the remaining TTL of every lease, in seconds. It counts from the first election.
     pub remaining_ttl_s: Option<i64>,
-    /// Replaces the row of the user `root`: an encoded `authpb.User`.
-    pub root_user: Option<Vec<u8>>,
+    /// Replaces these buckets of the snapshot. They must not be among those that a restore rewrites.
+    pub replaced: Buckets,
 }
+
+/// All rows of small buckets, by the bucket's name.
+pub type Buckets = BTreeMap<&'static str, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// Receives the rows of the new database. The rows of a bucket are contiguous and in ascending key order.
 pub trait Rows {
@@ -113,7 +115,7 @@ pub(crate) fn copy(
     contents: Contents<'_>,
     progress: &mut dyn FnMut(usize),
 ) -> Result<RestoreStats, Error> {
-    let Contents { last_revision, changes, bump_revision, remaining_ttl_s, root_user } = contents;
+    let Contents { last_revision, changes, bump_revision, remaining_ttl_s, mut replaced } = contents;
     let mut meta = all_rows(snapshot, "meta")?;
     let compacted = compacted(&meta)?;
     if let Some(wanted) = last_revision.filter(|wanted| *wanted < compacted) {
@@ -125,15 +127,12 @@ pub(crate) fn copy(
         !kept && REWRITTEN_BUCKETS.iter().any(|changed| changed.as_bytes() == name)
     };
     for name in snapshot.buckets()?.iter().filter(|name| !is_rewritten(name)) {
-        match &root_user {
-            Some(root) if name == USER_BUCKET => {
-                let mut users = all_rows(snapshot, USER_BUCKET)?;
-                users.insert(b"root".to_vec(), root.clone());
-                put_all(rows, USER_BUCKET, users)?;
-            }
-            _ => copy_bucket(snapshot, name, rows, progress)?,
+        match std::str::from_utf8(name).ok().and_then(|name| replaced.remove_entry(name)) {
+            Some((bucket, all)) => put_all(rows, bucket, all)?,
+            None => copy_bucket(snapshot, name, rows, progress)?,
         }
     }
+    replaced.into_iter().try_for_each(|(bucket, all)| put_all(rows, bucket, all))?;
 
     let mut leases = Leases::default();
     rows.start_bucket(KEY_BUCKET)?;
@@ -252,7 +251,7 @@ fn copy_bucket(from: &Reader, name: &[u8], to: &mut dyn Rows, progress: &mut dyn
 }
 
 /// Reads a whole bucket into memory, so it is for small buckets only.
-fn all_rows(from: &Reader, name: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
+pub fn all_rows(from: &Reader, name: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
     let mut all = BTreeMap::new();
     if let Some(bucket) = from.bucket(name.as_bytes())? {
         let mut rows = bucket.rows();

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
 use quorate_backup_report::Summary;
 use serde::Deserialize;
 
-use crate::changes::{ChunkName, HistoryId, Survey};
+use crate::changes::{ChunkName, HistoryId, Survey, access_names, access_path};
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
 use crate::report::{Failure, Reason};
 use crate::retention::{self, Retention};
@@ -261,16 +261,19 @@ pub async fn prune(
     }
     let mut oldest = BTreeMap::new();
     for Entry { manifest, .. } in listed.entries.iter().filter(is_in_scope) {
-        let revision = oldest.entry(manifest.history()).or_insert(manifest.revision);
-        *revision = manifest.revision.min(*revision);
+        let (revision, started) = oldest.entry(manifest.history()).or_insert((manifest.revision, manifest.started));
+        (*revision, *started) = (manifest.revision.min(*revision), manifest.started.min(*started));
     }
     // Deletes the change log chunks that precede the oldest remaining backup, including chunks that an earlier run
     // failed to delete. This is skipped if any manifest is unreadable: that backup's revision is unknown, so it may
     // need any chunk.
     if listed.unreadable == 0 {
-        for ((cluster_id, branch), revision) in oldest {
-            pruned
-                .record_result(delete_changes_up_to(store, layout::changes_prefix(cluster_id, branch), revision).await);
+        for ((cluster_id, branch), (revision, started)) in oldest {
+            let prefix = layout::changes_prefix(cluster_id, branch);
+            if let Err(failure) = delete_access_before(store, &prefix, revision, started).await {
+                pruned.failure = Some(failure);
+            }
+            pruned.record_result(delete_changes_up_to(store, prefix, revision).await);
         }
     }
     for id in abandoned_ids(store, now).await? {
@@ -380,6 +383,21 @@ async fn abandoned_ids(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<St
         }
     }
     Ok(left)
+}
+
+/// Deletes the access states that were replaced before the oldest remaining backup. The one that was current then
+/// stays, or a restarted recorder would need a snapshot to store it again.
+async fn delete_access_before(
+    store: &dyn ObjectStore,
+    prefix: &str,
+    revision: i64,
+    started: Timestamp,
+) -> Result<(), Failure> {
+    let mut names = access_names(store, prefix).await?;
+    names.retain(|name| name.revision <= revision && name.unix_ms < started.as_millisecond());
+    names.pop();
+    let delete = |name| async move { store::delete(store, &access_path(prefix, &name)).await.map_err(Error::Store) };
+    Ok(stream::iter(names).map(Ok).try_for_each_concurrent(CONCURRENT_DELETES_MAX, delete).await?)
 }
 
 /// Deletes the chunks that end at or before `revision`, the revision of the oldest remaining backup.

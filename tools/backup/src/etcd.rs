@@ -29,6 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// A watch fragment has about 2 MiB, unless a single value is larger. A list of leases takes 11 bytes per lease.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+const VERSION_BYTES_MAX: usize = 4096;
 /// Hint appended to authentication and permission errors.
 const ACCESS_ADVICE: &str = "use --user or a client certificate of a user with the role root";
 
@@ -158,6 +159,20 @@ pub struct ClusterAccess {
 impl ClusterAccess {
     /// Connects to one of the members, without logging in.
     async fn connect(&self, endpoint: &str) -> Result<Connection, Error> {
+        let (dial, address) = self.dialer(endpoint)?;
+        let connected = Connection::open(dial, address, CONNECT_TIMEOUT).await;
+        connected.map_err(|source| Error::Connect { endpoint: secret::address(endpoint), source })
+    }
+
+    /// Returns the version that all members support, which only HTTP reports. `None` if the request fails.
+    pub async fn cluster_version(&self, endpoint: &str) -> Option<String> {
+        let (dial, address) = self.dialer(endpoint).ok()?;
+        let body = dial.with_http1().get(&address, "/version").await.ok()?.into_body();
+        let json = axum::body::to_bytes(axum::body::Body::new(body), VERSION_BYTES_MAX).await.ok()?;
+        Some(serde_json::from_slice::<serde_json::Value>(&json).ok()?.get("etcdcluster")?.as_str()?.to_owned())
+    }
+
+    fn dialer(&self, endpoint: &str) -> Result<(Dialer, Address), Error> {
         // As in etcdctl, an address without a scheme uses TLS if a CA or client certificate is set.
         let address = Address::parse(endpoint, self.key_pair.is_some() || self.ca_file.is_some());
         let address = address.map_err(|_| Error::Address { endpoint: secret::address(endpoint) })?;
@@ -168,8 +183,7 @@ impl ClusterAccess {
             }
             false => Dialer::default(),
         };
-        let connected = Connection::open(dial, address, CONNECT_TIMEOUT).await;
-        connected.map_err(|source| Error::Connect { endpoint: secret::address(endpoint), source })
+        Ok((dial, address))
     }
 
     /// Connects to one of the members, and logs in if there is a user.

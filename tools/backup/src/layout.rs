@@ -4,6 +4,7 @@
 //! backups/ID/manifest.json           written last, and never overwritten
 //! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own prefix
 //! changes/CLUSTER/AFTER-LAST-SHA256  recorded changes of the revisions AFTER + 1 to LAST
+//! changes/CLUSTER/access/NAME        users, roles and policy after a change
 //! changes/CLUSTER/since/UNIX_MS      empty; when the cluster first wrote to the store
 //! ```
 //!
@@ -16,6 +17,7 @@ use jiff::Timestamp;
 
 pub const BACKUPS: &str = "backups";
 pub const CHANGES: &str = "changes";
+pub const ACCESS: &str = "access";
 pub const SINCE: &str = "since";
 pub const MANIFEST: &str = "manifest.json";
 const ID_BYTES_MAX: usize = 128;

@@ -429,7 +429,7 @@ async fn pitr_recorder_flushes_buffered_changes_when_cluster_goes_down() {
 }
 
 #[tokio::test]
-async fn pitr_to_now_works_on_idle_cluster_and_warns_about_auth_data() {
+async fn pitr_to_now_works_on_idle_cluster_without_warning() {
     let cluster = start_member().await;
     let (fixture, port) = (with_backup(&cluster).await, Port::reserve().unwrap());
     let _recorder = fixture
@@ -443,7 +443,7 @@ async fn pitr_to_now_works_on_idle_cluster_and_warns_about_auth_data() {
     let mut target = unstarted();
     let restored = &fixture.succeeds(&format!("restore --at=now {}", target_flags(&target))).await["restored"];
     assert!(restored["revision"] == revision && restored["reachedTime"].is_string(), "{restored}");
-    assert!(restored["warning"].as_str().unwrap().contains("users, roles and passwords"), "{restored}");
+    assert!(restored["warning"].is_null(), "{restored}");
     target.launch_all().await.unwrap();
     let flags = source_flags(&target).await;
     assert!(flags.contains(&format!("={} ", restored["newClusterId"].as_str().unwrap())), "{flags}: {restored}");

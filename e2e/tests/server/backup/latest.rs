@@ -1,11 +1,20 @@
 //! Restores the latest state in a store, as a cluster does that returns after a disaster.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
-use quorate_e2e::binaries::Flavour;
+use http_body_util::Full;
+use hyper::Response;
+use hyper::body::Bytes;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 
 use super::cli::{Fixture, target_flags, unstarted};
 use super::undo::{contents, endpoints, write};
@@ -134,4 +143,40 @@ async fn recorded_changes_are_never_left_out_silently() {
     std::fs::remove_file(&second).unwrap();
     assert!(fixture.fails(&restore, "ChangesMissing").await.contains("--at-revision"));
     assert!(!target.members()[0].data_dir().join("member").exists());
+}
+
+/// Gives the same response to every request.
+async fn serve(listener: TcpListener, status: u16, body: &'static str) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let respond = move |_| async move {
+            Ok::<_, Infallible>(Response::builder().status(status).body(Full::new(Bytes::from(body))).unwrap())
+        };
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(respond)));
+    }
+}
+
+#[tokio::test]
+async fn misconfigured_s3_store_is_neither_empty_nor_an_outage() {
+    let target = unstarted();
+    let line = format!("{BOOTSTRAP} --store=s3://backups/x {}", target_flags(&target));
+    for (status, body, reason) in [
+        (301, "<Error><Code>PermanentRedirect</Code></Error>", "StoreMisconfigured"),
+        (400, "<Error><Code>AuthorizationHeaderMalformed</Code></Error>", "StoreMisconfigured"),
+        (400, "<Error><Code>InvalidToken</Code></Error>", "StoreDenied"),
+        (403, "<Error><Code>InvalidAccessKeyId</Code></Error>", "StoreDenied"),
+        (404, "<Error><Code>NoSuchBucket</Code></Error>", "StoreMissing"),
+        (404, "page not found", "StoreMisconfigured"),
+        (200, "<html><body>Log in</body></html>", "StoreMisconfigured"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let cli = Ctl::new(binaries::backup().unwrap())
+            .variable("AWS_ENDPOINT", &format!("http://{}", listener.local_addr().unwrap()))
+            .variable("AWS_ALLOW_HTTP", "true")
+            .variable("AWS_ACCESS_KEY_ID", "user")
+            .variable("AWS_SECRET_ACCESS_KEY", "not-a-secret");
+        let server = tokio::spawn(serve(listener, status, body));
+        let output = cli.run(&line.split_whitespace().collect::<Vec<_>>()).await.unwrap();
+        server.abort();
+        assert!(output.code == 1 && output.stdout.contains(reason), "{status} {body}: {output:?}");
+    }
 }

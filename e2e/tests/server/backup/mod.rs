@@ -1,5 +1,6 @@
 //! Tests `quorate-backup`.
 
+pub(crate) mod access;
 pub(crate) mod buckets;
 pub(crate) mod cli;
 pub(crate) mod latest;

@@ -31,7 +31,7 @@ async fn quota_survives_restore_and_limits_neither_undo_nor_replay() {
     set_max_keys(&cluster, 1).await;
     write(client, "app/a=1").await;
     fixture.succeeds(&format!("take {live}")).await;
-    let _recorder = fixture.record(&format!("{live} --interval-ms=100")).await;
+    let _recorder = fixture.record(&format!("{live} --interval-ms=100 --keys-only")).await;
     set_max_keys(&cluster, 2).await;
     let at = format!("--at-revision={}", write(client, "app/b=1").await);
     fixture.wait_for_verify(&at).await;

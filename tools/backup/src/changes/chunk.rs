@@ -5,6 +5,8 @@ use prost::Message;
 use quorate_format::revision::{Revision, RevisionKey};
 use sha2::{Digest, Sha256};
 
+use super::AccessCheck;
+
 /// Version of [`Chunk`]'s format. Readers reject a higher number.
 pub const FORMAT: u32 = 1;
 
@@ -41,6 +43,9 @@ pub struct Chunk {
     pub leases: Vec<Lease>,
     #[prost(message, repeated, tag = "10")]
     pub rows: Vec<Row>,
+    /// The recorder's last successful poll of users, roles and the policy.
+    #[prost(message, optional, tag = "11")]
+    pub access: Option<AccessCheck>,
 }
 
 /// Maps wall-clock time to a revision: at `unix_ms`, the newest revision that the recorder had received was `revision`.

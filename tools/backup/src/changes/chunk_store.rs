@@ -1,5 +1,6 @@
 //! Object storage for the change log.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +10,9 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::survey::CLUSTERS_MAX;
-use super::{Chunk, ChunkError, ChunkName, RecoveryTarget};
+use super::{
+    ACCESS_FORMAT, AccessCheck, AccessName, AccessState, Chunk, ChunkError, ChunkName, RecoveryTarget, access,
+};
 use crate::codec::{self, DecryptionKeys, Encoding};
 use crate::layout;
 use crate::manifest::{BYTES_MAX, Compression, Encryption, Manifest};
@@ -32,6 +35,10 @@ pub enum ChunkStoreError {
     Chunk { name: ChunkName, source: ChunkError },
     #[error("the recorded changes in {0} were modified or corrupted in the store: the checksum is wrong")]
     ChecksumMismatch(ChunkName),
+    #[error(
+        "the recorded users and roles in {0} were modified or corrupted, or need a newer version of quorate-backup"
+    )]
+    Access(AccessName),
     #[error("can't encode or decode recorded changes {name}")]
     Codec { name: String, source: codec::Error },
     #[error(
@@ -49,7 +56,7 @@ impl ChunkStoreError {
             Self::Store(error) => store::reason(&error.0),
             Self::Codec { source: codec::Error::KeyMissing | codec::Error::KeyWrong(_), .. } => Reason::KeyMissing,
             Self::Codec { .. } => Reason::BackupDamaged,
-            Self::Chunk { .. } | Self::ChecksumMismatch(_) => Reason::BackupDamaged,
+            Self::Chunk { .. } | Self::ChecksumMismatch(_) | Self::Access(_) => Reason::BackupDamaged,
             Self::TooMany | Self::TooManyClusters => Reason::Other,
         }
     }
@@ -172,11 +179,26 @@ impl ChunkStore {
     }
 
     pub fn encode(&self, chunk: &Chunk) -> Result<(ChunkName, Bytes), ChunkStoreError> {
-        let encoded = self.encoding.encode(chunk.encode_to_vec().as_slice(), Vec::new());
+        let bytes = self.seal(&chunk.encode_to_vec())?;
+        Ok((ChunkName::from_chunk(chunk, &Sha256::digest(&bytes).into()), bytes))
+    }
+
+    /// Compresses and encrypts an object.
+    fn seal(&self, plain: &[u8]) -> Result<Bytes, ChunkStoreError> {
+        let encoded = self.encoding.encode(plain, Vec::new());
         let (_, _, bytes) =
             encoded.map_err(|source| ChunkStoreError::Codec { name: "before their upload".to_owned(), source })?;
-        let sha256: [u8; 32] = Sha256::digest(&bytes).into();
-        Ok((ChunkName::from_chunk(chunk, &sha256), bytes.into()))
+        Ok(bytes.into())
+    }
+
+    fn unseal(&self, name: &dyn Display, bytes: &[u8]) -> Result<Bytes, ChunkStoreError> {
+        // Encrypted objects start with age's header.
+        let encryption = if bytes.starts_with(b"age-encryption.org/") { Encryption::Age } else { Encryption::None };
+        let mut decoded = Vec::new();
+        self.keys
+            .decode(self.encoding.compression, encryption, bytes, &mut decoded)
+            .map_err(|source| ChunkStoreError::Codec { name: name.to_string(), source })?;
+        Ok(decoded.into())
     }
 
     pub async fn write(&self, name: &ChunkName, bytes: Bytes) -> Result<(), ChunkStoreError> {
@@ -197,13 +219,37 @@ impl ChunkStore {
         if !name.matches_checksum(&Sha256::digest(&bytes).into()) {
             return Err(ChunkStoreError::ChecksumMismatch(*name));
         }
-        // Encrypted objects start with age's header.
-        let encryption = if bytes.starts_with(b"age-encryption.org/") { Encryption::Age } else { Encryption::None };
-        let mut decoded = Vec::new();
-        self.keys
-            .decode(self.encoding.compression, encryption, bytes.as_ref(), &mut decoded)
-            .map_err(|source| ChunkStoreError::Codec { name: name.to_string(), source })?;
-        Chunk::parse(decoded.into()).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
+        Chunk::parse(self.unseal(name, &bytes)?).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
+    }
+
+    /// Returns the names of the access states, oldest first.
+    pub async fn access_names(&self) -> Result<Vec<AccessName>, ChunkStoreError> {
+        access_names(&*self.store, &self.prefix()).await
+    }
+
+    pub async fn write_access(
+        &self,
+        seen: AccessCheck,
+        auth_revision: u64,
+        state: &AccessState,
+    ) -> Result<(), ChunkStoreError> {
+        let (AccessCheck { fingerprint, revision, unix_ms }, bytes) = (seen, self.seal(&state.encode_to_vec())?);
+        let sha256 = access::prefix(&Sha256::digest(&bytes));
+        let name = AccessName { unix_ms, revision, auth_revision, fingerprint, sha256 };
+        Ok(store::put_once(&*self.store, &access_path(&self.prefix(), &name), &bytes).await?)
+    }
+
+    pub async fn read_access(&self, name: &AccessName) -> Result<AccessState, ChunkStoreError> {
+        let found = self.store.get(&access_path(&self.prefix(), name)).await?;
+        if found.meta.size > CHUNK_BYTES_MAX {
+            return Err(ChunkStoreError::Access(*name));
+        }
+        let bytes = found.bytes().await?;
+        if access::prefix(&Sha256::digest(&bytes)) != name.sha256 {
+            return Err(ChunkStoreError::Access(*name));
+        }
+        let state = AccessState::decode(self.unseal(name, &bytes)?).ok();
+        state.filter(|state| state.format <= ACCESS_FORMAT).ok_or(ChunkStoreError::Access(*name))
     }
 
     /// Reads chunks in order, with prefetching.
@@ -229,6 +275,7 @@ impl ChunkStore {
             Err(
                 error @ (ChunkStoreError::Chunk { .. }
                 | ChunkStoreError::ChecksumMismatch(_)
+                | ChunkStoreError::Access(_)
                 | ChunkStoreError::Codec { .. }),
             ) => {
                 tracing::warn!(%name, %error, "can't read the newest recorded changes to compare them");
@@ -236,6 +283,23 @@ impl ChunkStore {
             }
         }
     }
+}
+
+/// Lists the access states of the change log at `prefix`, oldest first.
+pub async fn access_names(store: &dyn ObjectStore, prefix: &str) -> Result<Vec<AccessName>, ChunkStoreError> {
+    let (mut listed, mut names) = (store.list(Some(&Path::from(format!("{prefix}/{}", layout::ACCESS)))), Vec::new());
+    while let Some(object) = listed.try_next().await? {
+        if names.len() == NAMES_MAX {
+            return Err(ChunkStoreError::TooMany);
+        }
+        names.extend(object.location.filename().and_then(AccessName::parse));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+pub fn access_path(prefix: &str, name: &AccessName) -> Path {
+    Path::from(format!("{prefix}/{}/{name}", layout::ACCESS))
 }
 
 #[cfg(test)]

@@ -24,7 +24,9 @@ pub struct Survey {
     pub logs: BTreeMap<HistoryId, Log>,
     /// When each cluster first wrote to the store, if [`crate::catalogue::prune`] has noted that.
     pub since: BTreeMap<HistoryId, Timestamp>,
-    /// An object in a change log that is neither a chunk nor such a note.
+    /// The number of access states of each cluster.
+    pub access: BTreeMap<HistoryId, usize>,
+    /// An unknown object in a change log.
     pub other: Option<Path>,
 }
 
@@ -61,7 +63,7 @@ impl Survey {
         let (mut listed, mut survey) = (store.list(Some(&Path::from(prefix))), Self::default());
         while let Some(object) = listed.try_next().await? {
             survey.add(&object);
-            if survey.logs.len().max(survey.since.len()) > CLUSTERS_MAX {
+            if survey.logs.len().max(survey.since.len()).max(survey.access.len()) > CLUSTERS_MAX {
                 return Err(ChunkStoreError::TooManyClusters);
             }
         }
@@ -72,7 +74,8 @@ impl Survey {
         let parts: Vec<&str> = object.location.as_ref().split('/').collect();
         match parts[..] {
             // Some tools create an empty object for each directory.
-            [_] | [_, _] | [_, _, layout::SINCE] => {}
+            [_] | [_, _] | [_, _, layout::SINCE | layout::ACCESS] => {}
+            [_, history, layout::ACCESS, _] => *self.access.entry(HistoryId::from_directory(history)).or_default() += 1,
             [_, history, layout::SINCE, unix_ms] => {
                 if let Some(time) = unix_ms.parse().ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) {
                     let since = self.since.entry(HistoryId::from_directory(history)).or_insert(time);

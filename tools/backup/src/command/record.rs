@@ -1,13 +1,14 @@
 //! `quorate-backup record`
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_tls::net::listen;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::flags::BackupArguments;
+use super::flags::{self, BackupArguments};
 use crate::changes::ChunkStore;
 use crate::manifest::Compression;
 use crate::monitor::{ListenError, Monitor, router};
@@ -31,12 +32,20 @@ pub struct Record {
     /// Address for /livez, /readyz, /metrics and /status, over plain HTTP
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<SocketAddr>,
+
+    /// Directory with space for one snapshot, from which changed users and roles are read; default: $TMPDIR or /var/tmp
+    #[arg(long, value_name = "DIR")]
+    pub spool: Option<PathBuf>,
+
+    /// Don't record users, roles and the policy
+    #[arg(long, conflicts_with = "spool")]
+    pub keys_only: bool,
 }
 
 impl Record {
     /// Records until `stop` is cancelled, then flushes the buffered changes.
     pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
-        let Self { target, interval_ms, listen } = self;
+        let Self { target, interval_ms, listen, spool, keys_only } = self;
         let to_error = |error: record::Error| Failure::new(error.reason(), &error);
         let (members, encoding) = (target.members.members()?, target.encoding(Compression::Zstd)?);
         let is_long_form = target.names_cluster() && listen.is_some();
@@ -58,7 +67,8 @@ impl Record {
         };
         let chunk_store =
             ChunkStore::new(store, cluster_id).with_branch(target.branch).with_encryption(encoding.recipients, keys);
-        let settings = Settings { members, cluster_id, interval: Duration::from_millis(interval_ms) };
+        let spool = (!keys_only).then(|| flags::spool_dir(spool));
+        let settings = Settings { members, cluster_id, interval: Duration::from_millis(interval_ms), spool };
         Recorder::new(settings, chunk_store, monitor.clone(), stop).run().await.map_err(to_error)?;
         Ok(json!({"recorded": {"clusterId": format!("{cluster_id:x}"), "recordedTo": monitor.status().recorded_to}}))
     }

@@ -13,6 +13,7 @@ use super::flags::StoreAccess;
 use crate::catalogue;
 use crate::changes::{ChunkStore, ChunkStoreError, HistoryId, Survey};
 use crate::manifest::Manifest;
+use crate::restore::access::{Access, Recording};
 use crate::restore::{
     BackupSelector, DataSource, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedState, StateSelector,
     await_recorder, snapshot,
@@ -23,9 +24,8 @@ use crate::store::ClientError;
 const SNAPSHOT_FILE: &str = "snapshot.db";
 /// How long an unreachable store may delay a start script.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Warning for a point-in-time recovery. The change log comes from a watch, so it lacks auth changes.
-const USERS_WARNING: &str = "users, roles and passwords are those of the backup, because their changes are not \
-    recorded: repeat later changes, such as the deletion of a user";
+/// The operator shows warnings too, so this also names its field.
+const USE_LATEST: &str = "--latest (on Kubernetes: select.latest) includes them";
 
 /// Creates a data directory from a backup
 #[derive(Clone, Debug, clap::Args)]
@@ -121,20 +121,11 @@ impl Restore {
         chunk_store: ChunkStore,
         fetch: impl AsyncFnOnce(&Path) -> Result<(), Error>,
     ) -> Result<Option<RestoreReport>, Error> {
-        let Some(prepared) = self.member.prepare(source)? else { return Ok(None) };
+        let Some(mut prepared) = self.member.prepare(source)? else { return Ok(None) };
         if prepared.has_peers() && self.choice.backup.at.is_some_and(|at| at.is_now) {
             return Err(Error::AmbiguousNow);
         }
         let (manifest, target) = (&state.backup.manifest, state.target);
-        let warning = match target {
-            Some(_) => Some(USERS_WARNING.to_owned()),
-            None if self.choice.latest => None,
-            // The backup alone must be restorable, whatever the state of the change log.
-            None => omitted_changes(store, &chunk_store, manifest).await.unwrap_or_else(|error| {
-                tracing::warn!(error = &error as &dyn std::error::Error, "can't list the recorded changes");
-                Some("the store may have recorded changes after this backup, but they can't be listed".to_owned())
-            }),
-        };
         let objects = match target {
             Some(target) => {
                 await_recorder(&chunk_store, manifest.revision, target).await;
@@ -149,6 +140,8 @@ impl Restore {
         fetch(&path).await?;
         let snapshot = Reader::open(&path)?;
         let base = ReplayBase::from_snapshot(&snapshot)?;
+        let Access { buckets, warning } = self.access(state, store, &chunk_store, &snapshot).await?;
+        prepared.replaced = buckets;
         let names = objects.into_iter().map(|(name, _)| name).collect();
         let cluster_id = chunk_store.cluster_id();
         let replay = target.map(|target| Replay::start(chunk_store, names, cluster_id, &base, target));
@@ -169,6 +162,36 @@ impl Restore {
             reached_time: received,
             warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
         }))
+    }
+
+    /// Returns the recorded users, roles and policy, and a warning about whatever the restore leaves out.
+    async fn access(
+        &self,
+        state: &SelectedState,
+        store: &dyn ObjectStore,
+        chunk_store: &ChunkStore,
+        snapshot: &Reader,
+    ) -> Result<Access, Error> {
+        let (backup, is_latest) = (&state.backup.manifest, self.choice.latest);
+        let history = HistoryId::of(backup);
+        match state.target {
+            Some(target) => {
+                let log = match is_latest {
+                    true => state.log,
+                    false => Survey::list(store, Some(&history)).await?.logs.remove(&history),
+                };
+                Recording { chunk_store, backup, log, target, is_latest }.access(snapshot).await
+            }
+            None if is_latest => Ok(Access::default()),
+            // The backup alone must be restorable, whatever the state of the change log.
+            None => {
+                let warning = omitted_changes(store, chunk_store, backup).await.unwrap_or_else(|error| {
+                    tracing::warn!(error = &error as &dyn std::error::Error, "can't list the recorded changes");
+                    Some("the store may have recorded changes after this backup, but they can't be listed".to_owned())
+                });
+                Ok(Access { warning, ..Access::default() })
+            }
+        }
     }
 
     /// Restores a snapshot file. Returns `None` if the data directory is already initialized.
@@ -211,11 +234,17 @@ async fn omitted_changes(
 ) -> Result<Option<String>, ChunkStoreError> {
     let history = HistoryId::of(backup);
     let log = Survey::list(store, Some(&history)).await?.logs.remove(&history);
-    let Some(log) = log.filter(|log| log.revision() > backup.revision) else { return Ok(None) };
+    let Some(log) = log.filter(|log| log.revision() > backup.revision) else {
+        // The first state only shows when the recorder started.
+        let names = chunk_store.access_names().await?;
+        let has_changed = matches!(names[..], [.., _, last] if last.unix_ms > backup.taken.as_millisecond());
+        return Ok(has_changed
+            .then(|| format!("later changes of users, roles or the policy are recorded, but left out; {USE_LATEST}")));
+    };
     let (count, (_, time)) = (log.revision() - backup.revision, log.last.times(chunk_store).await?);
     let revisions = if count == 1 { "revision" } else { "revisions" };
     Ok(Some(format!(
         "the changes that were recorded after this backup are left out ({count} {revisions}, up to {time:.0}); \
-         --latest (on Kubernetes: select.latest) includes them"
+         {USE_LATEST}"
     )))
 }

@@ -10,6 +10,7 @@ use crate::changes::ChunkStore;
 use crate::codec::DecryptionKeys;
 use crate::manifest::Encryption;
 use crate::report::Failure;
+use crate::restore::access::Recording;
 use crate::restore::{self, ReplayBase, SelectedBackup, SelectedState, StateSelector};
 use crate::transfer;
 
@@ -35,7 +36,7 @@ impl Verify {
         keys: DecryptionKeys,
         state: &SelectedState,
     ) -> Result<Value, Failure> {
-        let SelectedState { backup: SelectedBackup { manifest, warning }, target } = state;
+        let SelectedState { backup: SelectedBackup { manifest, warning }, target, log } = state;
         // Without the private key, only the parts' checksums can be verified. Verifying a PITR target means decoding
         // the change log, so it requires the key.
         let should_decode = manifest.encryption == Encryption::None || !keys.identities.is_empty() || target.is_some();
@@ -49,6 +50,8 @@ impl Verify {
         if let Some(target) = *target {
             let chunk_store = ChunkStore::for_backup(manifest, store, keys);
             restore::await_recorder(&chunk_store, manifest.revision, target).await;
+            let is_latest = self.choice.latest;
+            Recording { chunk_store: &chunk_store, backup: manifest, log: *log, target, is_latest }.verify().await?;
             let reached =
                 restore::verify_replay(chunk_store, &ReplayBase::from_revision(manifest.revision), target).await;
             let reached = reached.map_err(|error| Failure::new(error.reason(), &error))?;

@@ -2,9 +2,11 @@
 //! recovery.
 //!
 //! - [`Recorder`] cuts a chunk every few seconds from the events of a [`watch`], and [`upload_queue`] uploads it.
+//! - [`access`] records users, roles and the policy, which the watch doesn't deliver.
 //! - [`resume`] finds the revision at which to resume after a restart.
 //! - [`crate::monitor`] exposes the [`Status`] over HTTP.
 
+mod access;
 mod error;
 mod recorder;
 mod resume;

@@ -1,8 +1,10 @@
 //! The recorder's main loop, with endpoint failover and graceful shutdown.
 
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use jiff::Timestamp;
 use quorate_format::short_error_chain;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -10,11 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::BACKOFF;
 use super::Error;
+use super::access::AccessRecorder;
 use super::resume::{self, ResumePoint, StoreScan};
 use super::status::{Component, Gap, RecordedTo, RecorderMonitor};
 use super::upload_queue::{BYTES_MAX, PendingChunk, SHUTDOWN_TIMEOUT, UploadQueue};
 use super::watch::{Member, Watch};
-use crate::changes::{Chunk, ChunkBuilder, ChunkStore, ChunkStoreError, WatchError, WatchStart};
+use crate::changes::{AccessCheck, Chunk, ChunkBuilder, ChunkStore, ChunkStoreError, WatchError, WatchStart};
 use crate::etcd::ClusterAccess;
 use crate::monitor::Monitor;
 
@@ -35,6 +38,8 @@ pub struct Settings {
     pub cluster_id: u64,
     /// Interval between chunks and between watch progress requests. It determines the RPO.
     pub interval: Duration,
+    /// Directory for the snapshot from which users and roles are read. `None` means that only keys are recorded.
+    pub spool: Option<PathBuf>,
 }
 
 /// Records changes until it is stopped. Memory use is bounded by the 16 MiB upload queue, the current chunk and one
@@ -46,6 +51,9 @@ pub struct Recorder {
     stop: CancellationToken,
     uploads: UploadQueue,
     builder: Option<ChunkBuilder>,
+    access: Option<AccessRecorder>,
+    /// The fingerprint of the access state in the last chunk.
+    cut_fingerprint: Option<u64>,
     /// Round-robin index of the next endpoint to try.
     endpoint_index: usize,
     /// When the last chunk was cut. The first chunk is written even without changes, to show that a recorder is
@@ -64,7 +72,10 @@ enum WatchExit {
 
 impl Recorder {
     pub fn new(settings: Settings, chunk_store: ChunkStore, monitor: RecorderMonitor, stop: CancellationToken) -> Self {
+        let start = |spool| AccessRecorder::start(settings.clone(), spool, chunk_store.clone(), monitor.clone());
         Self {
+            access: settings.spool.clone().map(start),
+            cut_fingerprint: None,
             settings,
             uploads: UploadQueue::new(chunk_store.clone()),
             chunk_store,
@@ -127,6 +138,7 @@ impl Recorder {
         loop {
             tokio::select! {
                 () = stop.cancelled() => {
+                    self.poll_access(&watch).await;
                     // If querying the leases fails, `finish` writes the chunk without their TTLs.
                     if let Err(error) = self.cut(&mut watch).await {
                         tracing::warn!(error = short_error_chain(&error), "storing the last changes without TTLs of leases");
@@ -139,6 +151,7 @@ impl Recorder {
                     if last_response.elapsed() > STALL_TIMEOUT.max(3 * interval) {
                         return Err(Error::Timeout);
                     }
+                    self.poll_access(&watch).await;
                     if self.is_cut_due() {
                         self.cut(&mut watch).await?;
                     }
@@ -156,6 +169,7 @@ impl Recorder {
                     }
                     self.monitor.set_error(Component::Cluster, None);
                     if builder.is_full() {
+                        self.poll_access(&watch).await;
                         self.cut(&mut watch).await?;
                     }
                     if self.uploads.bytes() > BYTES_MAX {
@@ -166,9 +180,21 @@ impl Recorder {
         }
     }
 
+    /// Must directly precede a cut, so that the chunk has no row that is newer than its check.
+    async fn poll_access(&mut self, watch: &Watch) {
+        if let Some(access) = &mut self.access {
+            access.poll(&watch.session).await;
+        }
+    }
+
+    fn last_check(&self) -> Option<AccessCheck> {
+        self.access.as_ref()?.last
+    }
+
     fn is_cut_due(&self) -> bool {
         let idle_period = IDLE_PERIOD.min(IDLE_INTERVALS * self.settings.interval);
         self.builder.as_ref().is_some_and(ChunkBuilder::has_rows)
+            || self.last_check().map(|check| check.fingerprint) != self.cut_fingerprint
             || self.last_cut.is_none_or(|last_cut| last_cut.elapsed() >= idle_period)
     }
 
@@ -183,6 +209,9 @@ impl Recorder {
         let member = Member::connect(members, &endpoint).await?;
         if member.cluster_id != *cluster_id {
             return Err(Error::WrongCluster { wanted: *cluster_id, found: member.cluster_id });
+        }
+        if let Some(access) = &mut self.access {
+            access.on_connected(&endpoint);
         }
         if self.builder.is_none() {
             self.builder = Some(self.resume_from_store(member.revision).await?);
@@ -218,6 +247,9 @@ impl Recorder {
             Some(name) => self.chunk_store.try_read(&name).await?,
             None => None,
         };
+        if let Some(access) = &mut self.access {
+            access.last = access.last.or(chunk.as_ref().and_then(|chunk| chunk.access));
+        }
         let last_ms = chunk.as_ref().and_then(|chunk| chunk.watermarks.last()).map(|watermark| watermark.unix_ms);
         let time = last_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
         self.monitor.on_resumed(now, RecordedTo { revision, time });
@@ -264,7 +296,9 @@ impl Recorder {
     }
 
     fn push(&mut self, chunk: Option<Chunk>) {
-        let Some(chunk) = chunk else { return };
+        let Some(mut chunk) = chunk else { return };
+        chunk.access = self.last_check();
+        self.cut_fingerprint = chunk.access.map(|check| check.fingerprint);
         self.last_cut = Some(Instant::now());
         let time = chunk.watermarks.last().and_then(|watermark| Timestamp::from_millisecond(watermark.unix_ms).ok());
         let recorded = RecordedTo { revision: chunk.last_complete(), time };
@@ -318,9 +352,14 @@ impl Recorder {
         }
     }
 
-    /// Writes the remaining chunks, and fails if that takes longer than `timeout`.
+    /// Writes the remaining chunks and the last access state. Fails if the chunks take longer than `timeout`.
     async fn finish(&mut self, timeout: Duration) -> Result<(), Error> {
         self.push_without_ttls();
+        let access = OptionFuture::from(self.access.take().map(AccessRecorder::finish));
+        tokio::join!(self.flush(timeout), access).0
+    }
+
+    async fn flush(&mut self, timeout: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + timeout;
         let mut source = None;
         while !self.uploads.is_empty() {
@@ -357,7 +396,12 @@ mod tests {
         // A regular file at the change log's path makes every upload fail.
         std::fs::write(dir.path().join(crate::layout::CHANGES), "").unwrap();
         let chunk_store = ChunkStore::new(Arc::new(LocalFileSystem::new_with_prefix(&dir).unwrap()), 7);
-        let settings = Settings { members: ClusterAccess::default(), cluster_id: 7, interval: Duration::from_secs(3) };
+        let settings = Settings {
+            members: ClusterAccess::default(),
+            cluster_id: 7,
+            interval: Duration::from_secs(3),
+            spool: None,
+        };
         let mut recorder = Recorder::new(settings, chunk_store, RecorderMonitor::default(), CancellationToken::new());
         recorder.push(Some(Chunk::default()));
         let error = recorder.finish(Duration::from_millis(100)).await.unwrap_err();

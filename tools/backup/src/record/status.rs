@@ -22,6 +22,9 @@ pub struct Status {
     /// The latest gap in the change log since startup. Restores from backups at `resumed_at` or later are unaffected.
     pub gap: Option<Gap>,
     pub trouble: Option<String>,
+    /// Why users, roles and the policy aren't being recorded. Keys still are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_trouble: Option<String>,
 }
 
 /// The end of the stored change log, which is contiguous from the last gap up to here.
@@ -47,6 +50,15 @@ struct ComponentErrors {
     cluster: Option<String>,
     store: Option<String>,
     backup: Option<String>,
+    /// Indexed by [`AccessStep`].
+    access: [Option<String>; 2],
+}
+
+/// The step of recording users, roles and the policy that an error belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AccessStep {
+    Poll,
+    Store,
 }
 
 /// The component that an error belongs to.
@@ -71,6 +83,7 @@ struct Metrics {
     recorded_revision: Gauge,
     recorded_time_seconds: Gauge,
     has_error: Gauge,
+    has_access_error: Gauge,
     chunks: Counter,
     bytes: Counter,
     gaps: Counter,
@@ -90,6 +103,7 @@ impl Default for RecorderMonitor {
                 "Unix time up to which all changes are in the store",
             ),
             has_error: register(&mut registry, "trouble", "1 while there is a problem, which /status describes"),
+            has_access_error: register(&mut registry, "access_trouble", "1 while users and roles aren't recorded"),
             chunks: register(&mut registry, "chunks", "Objects with changes written to the store"),
             bytes: register(&mut registry, "bytes", "Bytes of changes written to the store"),
             gaps: register(&mut registry, "gaps", "Times that changes were not recorded"),
@@ -165,6 +179,17 @@ impl RecorderMonitor {
         let is_any = !all.is_empty();
         state.0.trouble = is_any.then(|| all.join("; "));
         self.metrics.has_error.set(is_any.into());
+    }
+
+    /// Also logs the error if it is the first since a success, because it may last and is retried often.
+    pub(super) fn set_access_error(&self, step: AccessStep, trouble: Option<String>) {
+        let (status, errors) = &mut *self.status.lock();
+        if let (None, Some(error)) = (&errors.access[step as usize], &trouble) {
+            tracing::warn!(error, "can't record users, roles and the policy, and will try again");
+        }
+        errors.access[step as usize] = trouble;
+        status.access_trouble = errors.access.iter().flatten().next().cloned();
+        self.metrics.has_access_error.set(status.access_trouble.is_some().into());
     }
 
     /// Returns whether changes are being recorded.

@@ -24,7 +24,7 @@ const CONCURRENT_RPCS_MAX: usize = 16;
 
 /// A connection to a member that has served a linearizable read.
 pub(super) struct Member {
-    session: Session,
+    pub(super) session: Session,
     pub(super) cluster_id: u64,
     /// The cluster's revision at connection time.
     pub(super) revision: i64,
@@ -34,7 +34,7 @@ pub(super) struct Member {
 pub(super) struct Watch {
     responses: Streaming<WatchResponse>,
     requests: mpsc::Sender<WatchRequest>,
-    session: Session,
+    pub(super) session: Session,
     /// The cluster's revision at connection time.
     pub(super) revision: i64,
 }

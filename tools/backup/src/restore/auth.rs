@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_format::bbolt::Reader;
 use quorate_proto::authpb::{User, UserAddOptions};
+use quorate_restore::database::{Buckets, all_rows};
 
 use super::Error;
 use crate::etcd;
@@ -26,16 +27,22 @@ pub struct AuthOptions {
 }
 
 impl AuthOptions {
-    /// Returns the new row of the user `root`, or `None` to keep the snapshot's.
-    pub(super) fn root_user(&self, snapshot: &Reader, cluster_id: u64) -> Result<Option<Vec<u8>>, Error> {
-        if !AuthState::read(snapshot)?.is_enabled {
-            return Ok(None);
-        }
-        if self.refuse_authentication {
+    /// Gives `root` its new password in `replaced`, whose buckets take precedence over the snapshot's. Returns whether
+    /// authentication is enabled.
+    pub(super) fn apply(&self, snapshot: &Reader, replaced: &mut Buckets, cluster_id: u64) -> Result<bool, Error> {
+        let is_enabled = match replaced.get("auth") {
+            Some(auth) => auth.get(b"authEnabled".as_slice()).is_some_and(|value| value[..] == [1]),
+            None => AuthState::read(snapshot)?.is_enabled,
+        };
+        if is_enabled && self.refuse_authentication {
             return Err(Error::Authentication);
         }
-        let Some(file) = &self.root_password_file else { return Ok(None) };
-        with_password(row(snapshot, b"authUsers", b"root")?, file, cluster_id).map(Some).map_err(Error::RootPassword)
+        if is_enabled && let Some(file) = &self.root_password_file {
+            let users = replaced.entry("authUsers").or_insert(all_rows(snapshot, "authUsers")?);
+            let root = users.entry(b"root".to_vec()).or_default();
+            *root = with_password(Bytes::copy_from_slice(root), file, cluster_id).map_err(Error::RootPassword)?;
+        }
+        Ok(is_enabled)
     }
 }
 
@@ -89,6 +96,15 @@ mod tests {
         rows.put("auth", b"authEnabled", &[is_enabled.into()]).unwrap();
         rows.put("authUsers", b"root", &root.encode_to_vec()).unwrap();
         Reader::new(rows.finish().unwrap().0).unwrap()
+    }
+
+    impl AuthOptions {
+        /// Returns the new row of `root`, or `None` if the snapshot's stays.
+        fn root_user(&self, snapshot: &Reader, cluster_id: u64) -> Result<Option<Vec<u8>>, Error> {
+            let mut replaced = Buckets::new();
+            self.apply(snapshot, &mut replaced, cluster_id)?;
+            Ok(replaced.remove("authUsers").and_then(|mut users| users.remove(b"root".as_slice())))
+        }
     }
 
     #[test]

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::RESTORING;
-use quorate_restore::database::{Contents, RestoreStats};
+use quorate_restore::database::{Buckets, Contents, RestoreStats};
 use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
-use super::auth::{AuthOptions, AuthState};
+use super::auth::AuthOptions;
 use super::provenance::{self, DataSource, Provenance, UnrecordedRestore};
 use super::{Error, Replay, space};
 use crate::changes::RecoveryPoint;
@@ -63,6 +63,8 @@ pub struct LockedDataDir {
     auth: AuthOptions,
     /// An empty temporary directory on the same file system as the data directory.
     pub spool: PathBuf,
+    /// Buckets to use instead of the snapshot's.
+    pub replaced: Buckets,
     /// Holds the lock on the data directory until it is dropped or the process exits.
     dirs: TargetDirs,
 }
@@ -151,6 +153,7 @@ impl NewMember {
             provenance,
             auth: self.auth.clone(),
             spool,
+            replaced: Buckets::new(),
             dirs,
         }))
     }
@@ -174,7 +177,7 @@ impl LockedDataDir {
         remaining_ttl_s: Option<i64>,
         replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
-        self.provenance.has_authentication = AuthState::read(&snapshot)?.is_enabled;
+        self.provenance.has_authentication = self.auth.apply(&snapshot, &mut self.replaced, self.cluster.id)?;
         tracing::info!(path = %self.data_dir.display(), "writing the data directory");
         let outcome =
             tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
@@ -188,13 +191,13 @@ impl LockedDataDir {
         remaining_ttl_s: Option<i64>,
         mut replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
-        let root_user = self.auth.root_user(snapshot, self.cluster.id)?;
         // Use etcd's format, because the new members may run etcd instead of Quorate.
         let staging = Staging::create(&self.dirs, Format::Etcd, |path, error| {
             tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data directory");
         })?;
         let changes = replay.as_mut().map(|replay| replay as &mut dyn quorate_restore::database::Changes);
-        let contents = Contents { last_revision: None, changes, bump_revision, remaining_ttl_s, root_user };
+        let contents =
+            Contents { last_revision: None, changes, bump_revision, remaining_ttl_s, replaced: self.replaced.clone() };
         let written = staging.write_data(snapshot, &self.cluster, contents, &mut |_| {})?;
         let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
         staging.write_wal(&self.cluster)?;

@@ -32,6 +32,8 @@ pub struct SelectedState {
     pub backup: SelectedBackup,
     /// `None` means only the backup.
     pub target: Option<RecoveryTarget>,
+    /// The change log, if `--latest` has listed it.
+    pub log: Option<Log>,
 }
 
 impl StateSelector {
@@ -43,7 +45,7 @@ impl StateSelector {
     ) -> Result<Option<SelectedState>, Failure> {
         if !self.latest {
             let backup = select::choose(&**store, &self.backup).await?;
-            return Ok(Some(SelectedState { backup, target: self.backup.recovery_target() }));
+            return Ok(Some(SelectedState { backup, target: self.backup.recovery_target(), log: None }));
         }
         let (mut backup, survey) = if self.backup.id.is_some() {
             let backup = select::choose(&**store, &self.backup).await?;
@@ -60,8 +62,10 @@ impl StateSelector {
             let (entry, warning) = newest_backup(&listed, &lifetimes(store, keys, &listed, &survey).await?)?;
             (SelectedBackup { manifest: catalogue::read(&**store, &entry.manifest.id).await?, warning }, survey)
         };
-        let Some(log) = survey.logs.get(&HistoryId::of(&backup.manifest)) else {
-            return Ok(Some(SelectedState { backup, target: None }));
+        let history = HistoryId::of(&backup.manifest);
+        let Some(log) = survey.logs.get(&history) else {
+            let target = survey.access.get(&history).map(|_| RecoveryTarget::Revision(backup.manifest.revision));
+            return Ok(Some(SelectedState { backup, target, log: None }));
         };
         check_no_rollback(store, keys, &backup.manifest, log).await?;
         let revision = log.revision().max(backup.manifest.revision);
@@ -69,7 +73,7 @@ impl StateSelector {
             let partial = format!("revision {} was recorded only in part, so it is left out", log.last.name.last);
             backup.warning = Some(backup.warning.into_iter().chain([partial]).collect::<Vec<_>>().join("; "));
         }
-        Ok(Some(SelectedState { backup, target: Some(RecoveryTarget::Revision(revision)) }))
+        Ok(Some(SelectedState { backup, target: Some(RecoveryTarget::Revision(revision)), log: Some(*log) }))
     }
 
     /// The failure of a command that needs a backup, if [`Self::choose`] has returned `None`.
@@ -103,7 +107,7 @@ fn without_backup(choice: &BackupSelector, listed: &Listing, survey: &Survey) ->
         (Reason::BackupDamaged, format!("backup {id} can't be read, and there is no other; {OR_ELSE}"))
     } else if choice.cluster_id.is_some() {
         return Some(select::missing_error(choice, None));
-    } else if let Some(history) = survey.logs.keys().next() {
+    } else if let Some(history) = survey.logs.keys().chain(survey.access.keys()).next() {
         (
             Reason::BackupMissing,
             format!("this store has recorded changes in {}, but no backup; {OR_ELSE}", history.prefix()),
@@ -143,8 +147,9 @@ async fn lifetimes(
         all.entry(history).or_insert(new).extend(*time, manifest.revision);
     }
     for (history, log) in &survey.logs {
-        // Heartbeats alone hold no data that a restore could leave out.
-        if !log.has_rows && !all.contains_key(history) {
+        // Heartbeats and the first access state show no change that a restore could leave out.
+        let has_changes = log.has_rows || survey.access.get(history).is_some_and(|states| *states > 1);
+        if !has_changes && !all.contains_key(history) {
             continue;
         }
         let chunk_store = history.chunk_store(store, keys);
@@ -291,7 +296,7 @@ mod tests {
         /// Returns the backup and the target, `empty`, or the reason of the failure.
         async fn outcome(&self, backup: BackupSelector) -> String {
             match self.choose(backup).await {
-                Ok(Some(SelectedState { backup, target: Some(RecoveryTarget::Revision(revision)) })) => {
+                Ok(Some(SelectedState { backup, target: Some(RecoveryTarget::Revision(revision)), .. })) => {
                     format!("{} to {revision}", backup.manifest.id)
                 }
                 Ok(Some(state)) => state.backup.manifest.id,

@@ -4,9 +4,11 @@
 //! - [`StateSelector`] adds `--latest`, for which [`succession`] picks the cluster.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
 //! - [`provenance`] recognizes a directory that the same command has written.
+//! - [`access`] chooses the recorded users, roles and policy.
 //! - [`auth`] keeps the restored data from locking out the new cluster's administrator.
 //! - [`snapshot`] downloads a snapshot.
 
+pub mod access;
 mod auth;
 mod data_dir;
 mod error;

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{Stream, stream};
 use object_store::path::Path as Location;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
@@ -46,13 +48,24 @@ pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
 /// Downloads a member's snapshot, verifies and strips the trailing checksum, and writes the database to `path`. The
 /// file is temporary, so it isn't fsynced.
 pub async fn fetch(member: &Session, database_bytes: u64, path: &Path) -> Result<(), Error> {
+    write(request(member, database_bytes).await?, None, path).await
+}
+
+/// Like [`fetch`], but writes to an empty file in `dir`, after a check of the free space.
+pub async fn fetch_into(member: &Session, file: std::fs::File, dir: &Path) -> Result<(), Error> {
+    let database_bytes = member_info(member).await?.database_bytes;
+    super::space::check(dir, database_bytes)?;
+    write_to(File::from_std(file), request(member, database_bytes).await?, dir).await
+}
+
+async fn request(member: &Session, database_bytes: u64) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
     let mut client = MaintenanceClient::new(member.connection().transport());
     let pieces = tokio::time::timeout(start_timeout(database_bytes), client.snapshot(SnapshotRequest {}))
         .await
         .map_err(|_| Error::Incomplete)?;
     let pieces = pieces.map_err(Error::Rpc)?.into_inner();
     let pieces = pieces.map(|piece| piece.map(|piece| piece.blob).map_err(Error::Rpc));
-    write(pieces.timeout(STALL_TIMEOUT).map(|piece| piece.map_err(|_| Error::Incomplete)?), None, path).await
+    Ok(Box::pin(pieces.timeout(STALL_TIMEOUT).map(|piece| piece.map_err(|_| Error::Incomplete)?)))
 }
 
 fn start_timeout(database_bytes: u64) -> Duration {

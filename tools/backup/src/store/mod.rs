@@ -399,6 +399,7 @@ mod tests {
 
     #[test]
     fn s3_settings_that_cannot_be_sent_are_rejected() {
+        assert!(check_s3(AmazonS3Builder::new()).is_ok());
         for option in [
             ("aws_endpoint", "s3.test:9000"),
             ("aws_endpoint", "https://s3.test "),
