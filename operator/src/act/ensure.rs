@@ -20,6 +20,7 @@ use crate::observe::{EtcdState, Member, World};
 use crate::plan::membership::pods;
 use crate::plan::recovery::from_pvcs;
 use crate::plan::rollout::resize;
+use crate::plan::storage::replacement;
 use crate::plan::storage::{deleted_pvc, offline_expansion};
 
 /// Creates and updates all objects of a cluster. If Kubernetes refuses one, the others are still created.
@@ -54,7 +55,8 @@ pub async fn ensure_all(
             refusals.record_for(&what, ensure(client, namespace, &pvc).await)?;
         }
         if pods::needs_pod(world, member) {
-            let pod = pods::desired_pod(world, member);
+            let mut pod = pods::desired_pod(world, member);
+            replacement::ignore_outdated_zones(world, &mut pod);
             refusals.record_for(&describe_pod(&member.name()), ensure_owned(client, namespace, &pod).await)?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|pod| pods::has_stale_certificates(world, pod)) {

@@ -106,7 +106,7 @@ async fn retire(members: &Api<EtcdMember>, member: &str, restore: Option<&String
 /// PVC may be retained.
 async fn delete_member(members: &Api<EtcdMember>, member: &str, namespace: &str, client: &Client) -> kube::Result<()> {
     let volumes: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    let patch = Patch::Merge(json!({"metadata": {"annotations": {label::DATA_OF: null}}}));
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {label::DATA_OF: null, label::REMOVED: "true"}}}));
     ignore_gone(volumes.patch_metadata(&name::pvc(member), &PatchParams::default(), &patch).await)?;
     ignore_gone(members.delete(member, &DeleteParams::default()).await)
 }

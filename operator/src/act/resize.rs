@@ -25,7 +25,7 @@ pub async fn pod(
         json!({"metadata": {"uid": uid}, "spec": {"containers": [{"name": CONTAINER, "resources": resources}]}});
     let annotations =
         match api.patch_subresource("resize", name, &PatchParams::default(), &Patch::Strategic(patch)).await {
-            Ok(_) => json!({label::INTENT: hash}),
+            Ok(_) => json!({label::INTENT: hash, label::RESIZED_AT: jiff::Timestamp::now().to_string()}),
             Err(error) if is_rejection(&error) || matches!(&error, kube::Error::Api(status) if status.code == 404) => {
                 tracing::info!(pod = name, namespace, "restarting instead of resizing: {}", format_error(&error));
                 json!({label::RESIZABLE: "refused"})

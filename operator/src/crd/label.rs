@@ -36,6 +36,8 @@ pub const STOPPED: &str = "quorate.io/stopped-for-its-volume";
 /// Annotation on members' PVCs: UID of the EtcdCluster or EtcdRestore that the data originates from. The retained PVC
 /// of a removed member doesn't have it.
 pub const DATA_OF: &str = "quorate.io/data-of";
+/// Annotation on the retained PVC of a member that was removed from its cluster.
+pub const REMOVED: &str = "quorate.io/member-removed";
 /// Finalizer on PVCs: protects the PVC of an irreplaceable member while its pod restarts.
 pub const HELD: &str = "quorate.io/held-for-its-member";
 /// Annotation on EtcdMembers: UID of the EtcdRestore whose data replaces the member.
@@ -62,6 +64,8 @@ pub const REQUESTED_STORAGE: &str = "quorate.io/requested-storage";
 pub const INHERITED: &str = "quorate.io/inherited";
 /// Annotation on the pod of the first member: hash of the `bootstrap.auto` that it was built from.
 pub const AUTO_BOOTSTRAP: &str = "quorate.io/auto-bootstrap";
+/// Annotation on members' pods: time of the last resize in place.
+pub const RESIZED_AT: &str = "quorate.io/resized-at";
 /// Annotation on members' pods: like [`INTENT`], but without the server's resources.
 pub const RESIZABLE: &str = "quorate.io/intent-without-resources";
 /// The operator's field manager for server-side apply.

@@ -30,6 +30,7 @@ pub struct RecorderReport {
     pub lag_revisions: i64,
     pub gap: Option<Gap>,
     pub trouble: Option<String>,
+    pub access_trouble: Option<String>,
 }
 
 /// The last revision that the recorder has uploaded, and its time.

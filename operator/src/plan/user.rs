@@ -1,6 +1,6 @@
 //! Decides which EtcdUsers get access to a cluster, and what they add to its accounts and its policy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -17,7 +17,36 @@ use crate::desired;
 use crate::observe::members::auth::Password;
 
 /// The cluster's status and its saved-state annotation list every account.
-const MAX_USERS: usize = 500;
+const CLUSTER_LIMIT: Usage = Usage { users: 500, rule_bytes: 256 << 10 };
+/// Applies to each of `allowedNamespaces`, so that one tenant can't displace the others.
+const NAMESPACE_LIMIT: Usage = Usage { users: 100, rule_bytes: 32 << 10 };
+/// Size of a quota in the policy without its prefix, rounded up. The server accepts a policy of 512 KiB.
+const QUOTA_BYTES: usize = 128;
+
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    users: usize,
+    rule_bytes: usize,
+}
+
+impl Usage {
+    fn with(self, user: &EtcdUser) -> Self {
+        let quotas = user.spec.prefixes.iter().filter(|one| one.quota.is_some());
+        let rule_bytes: usize = quotas.map(|one| one.prefix.len() + QUOTA_BYTES).sum();
+        Self { users: self.users + 1, rule_bytes: self.rule_bytes + rule_bytes }
+    }
+
+    fn exceeding(self, limit: Self, scope: &str) -> Option<Refusal> {
+        (self.users > limit.users || self.rule_bytes > limit.rule_bytes).then(|| Refusal {
+            reason: "TooManyUsers",
+            message: format!(
+                "{scope} has at most {} EtcdUsers, with {} KiB of quotas: delete another EtcdUser, or some quotas",
+                limit.users,
+                limit.rule_bytes >> 10
+            ),
+        })
+    }
+}
 
 /// Why an EtcdUser has no access.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,15 +83,32 @@ pub fn without_cluster(user: &EtcdUser) -> Refusal {
     Refusal { reason: "ClusterMissing", message }
 }
 
-/// Returns why the user at this position in `users` is refused. They belong to the cluster, and the oldest is first.
-pub fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], at: usize) -> Option<Refusal> {
-    let (user, tls) = (users.get(at)?, &cluster.spec.tls);
+/// Returns for each of `users` why it is refused. They belong to the cluster, and the oldest is first.
+pub fn refusals(cluster: &EtcdCluster, users: &[EtcdUser]) -> Vec<Option<Refusal>> {
+    let (mut total, mut by_namespace) = (Usage::default(), BTreeMap::<_, Usage>::new());
+    let check = |user: &EtcdUser| {
+        let own = by_namespace.entry(user.namespace()).or_default();
+        let is_tenant = user.namespace() != cluster.namespace();
+        let found = refusal(cluster, users, user)
+            .or_else(|| own.with(user).exceeding(NAMESPACE_LIMIT, "another namespace").filter(|_| is_tenant))
+            .or_else(|| total.with(user).exceeding(CLUSTER_LIMIT, "a cluster"));
+        if found.is_none() {
+            (total, *own) = (total.with(user), own.with(user));
+        }
+        found
+    };
+    users.iter().map(check).collect()
+}
+
+fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser) -> Option<Refusal> {
+    let tls = &cluster.spec.tls;
     let refuse = |reason, message: &str| Some(Refusal { reason, message: message.to_owned() });
     if !cluster.spec.auth.enabled {
         return refuse("AuthOff", "set spec.auth.enabled in the EtcdCluster: without it, any client has full access");
     }
-    if at >= MAX_USERS {
-        return refuse("TooManyUsers", &format!("a cluster has at most {MAX_USERS} EtcdUsers: delete another one"));
+    // Each site would delete the accounts of the others' EtcdUsers.
+    if cluster.spec.spanning().is_some() {
+        return refuse("Spanning", "a spanning cluster has no EtcdUsers: declare the user in its spec.auth.users");
     }
     match (tls.client.mode, desired::user::authentication(user, cluster)) {
         (Mode::Disabled, Authentication::Certificate) => {
@@ -74,14 +120,19 @@ pub fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], at: usize) -> Option<R
              spec.auth.users, and issue its certificate yourself",
         ),
         // Such members accept any certificate of their CA as a peer's.
-        (Mode::Auto, _) if tls.peer.mode == Mode::Auto && cluster.spec.spanning().is_some() => {
-            refuse("TLSUnsupported", "a spanning cluster needs another CA for its peers: set tls.peer.mode")
+        (Mode::Auto, _) if tls.peer.mode == Mode::Auto && skips_peer_names(cluster) => {
+            refuse("TLSUnsupported", "the members don't verify their peers' names: give peers another CA in tls.peer")
         }
         (Mode::Auto | Mode::Disabled, _) => {
             let message = user.spec.prefixes.iter().find_map(|one| forbidden(cluster, users, user, &one.prefix))?;
             Some(Refusal { reason: "PrefixNotAllowed", message })
         }
     }
+}
+
+fn skips_peer_names(cluster: &EtcdCluster) -> bool {
+    cluster.spec.etcd.extra_args.iter().any(|flag| flag.contains("peer-skip-client-san") && !flag.ends_with("=false"))
+        || cluster.spec.etcd.extra_env.iter().any(|variable| variable.name.contains("PEER_SKIP_CLIENT_SAN"))
 }
 
 /// Checks a prefix of another namespace. Only what the cluster's own namespace declares counts, so no tenant can
@@ -189,7 +240,7 @@ mod tests {
             ("a", "a/role/", false),
             ("home", "both/", true),
         ] {
-            let found = refusal(&cluster, &[user(namespace, prefix), user("home", "a/local/")], 0);
+            let found = refusals(&cluster, &[user(namespace, prefix), user("home", "a/local/")]).remove(0);
             assert_eq!(found.map(|one| one.reason), (!is_admitted).then_some("PrefixNotAllowed"), "{case:?}");
         }
     }
@@ -197,8 +248,24 @@ mod tests {
     #[test]
     fn no_certificate_is_issued_if_it_would_give_more_access() {
         let spanning = json!({"spanning": {"peerUrl": "p", "clientUrl": "c"}});
-        for (spec, expected) in [(json!({"auth": {}}), "AuthOff"), (json!({"bootstrap": spanning}), "TLSUnsupported")] {
-            assert_eq!(refusal(&cluster(spec), &[user("home", "a/")], 0).unwrap().reason, expected);
+        for (spec, expected) in [
+            (json!({"auth": {}}), "AuthOff"),
+            (json!({"bootstrap": spanning}), "Spanning"),
+            (json!({"etcd": {"extraArgs": ["--peer-skip-client-san-verification"]}}), "TLSUnsupported"),
+        ] {
+            assert_eq!(refusal(&cluster(spec), &[], &user("home", "a/")).unwrap().reason, expected);
+        }
+    }
+
+    #[test]
+    fn one_namespace_does_not_use_up_the_limits_of_the_cluster() {
+        for (prefix, admitted) in
+            [("a/x".to_owned(), 100), (format!("a/{}", "x".repeat(894)), 32), ("no".to_owned(), 0)]
+        {
+            let mut users = vec![user("a", &prefix); 600];
+            users.push(user("home", "home/"));
+            let found = refusals(&cluster(json!({})), &users);
+            assert_eq!((found.iter().filter(|one| one.is_none()).count(), &found[600]), (admitted + 1, &None));
         }
     }
 

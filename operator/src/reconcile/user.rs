@@ -97,8 +97,7 @@ pub async fn admit(world: &World, context: &Context) -> kube::Result<Users> {
     let issuer = if own.is_empty() { None } else { UserIssuer::new(cluster, &secrets) };
     let versions: Vec<_> = secrets.iter().map(ResourceExt::resource_version).collect();
     let (mut admitted, mut all) = (Vec::new(), Vec::new());
-    for (at, user) in own.iter().enumerate() {
-        let mut refusal = plan::refusal(cluster, &own, at);
+    for (user, mut refusal) in own.iter().zip(plan::refusals(cluster, &own)) {
         if refusal.is_none() && !cluster.spec.paused {
             let inputs = format!("{:?} {:?} {versions:?}", user.metadata.generation, cluster.metadata.generation);
             // A problem with the Secret doesn't revoke the credentials that the application has.

@@ -50,6 +50,9 @@ pub fn recorder(
     command.recipients(spec.encryption.as_ref());
     command.identity(spec.encryption.as_ref());
     command.flag("interval-ms", recorder.interval_ms);
+    // Password hashes come from snapshots. Recorders of earlier releases reject `--spool`.
+    command.spool(&spec.worker);
+    command.variable("TMPDIR", worker::SPOOL_DIR.to_owned());
     let labels = worker::labels(label::SCHEDULE, &schedule.name_any());
     deployment(command, &spec.worker, owned_by(schedule, recorder_name(&schedule.name_any()), labels), image)
 }

@@ -205,7 +205,7 @@ impl BackupCommand {
         self.flag("store-option", format!("{key}={value}"));
     }
 
-    fn variable(&mut self, name: &str, value: String) {
+    pub fn variable(&mut self, name: &str, value: String) {
         self.environment.push(variable(name, value));
     }
 

@@ -4,7 +4,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::crd::schedule::{Phase, RecorderPhase};
+use crate::crd::schedule::{Phase, RECORDING, RecorderPhase};
 use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdBackupScheduleStatus};
 use crate::observe::follower::RecorderReport;
 use crate::plan::cron;
@@ -30,6 +30,9 @@ pub fn deadline(schedule: &EtcdBackupSchedule, status: &EtcdBackupScheduleStatus
     let created = schedule.metadata.creation_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
     let last = status.last_success.as_ref().map(|success| success.finished.0);
     let since = last.map_or(created, |last| last.max(created));
+    if status.recovery_point.is_none() && status.consecutive_failures > 0 {
+        return since;
+    }
     let is_immediate = last.is_none() && (spec.immediate || spec.recorder.is_some());
     let Some(due) = (if is_immediate { Some(created) } else { next_due(schedule, since) }) else { return since };
     let is_pending = status.consecutive_failures == 0 && status.phase != Some(Phase::Suspended);
@@ -37,8 +40,14 @@ pub fn deadline(schedule: &EtcdBackupSchedule, status: &EtcdBackupScheduleStatus
     let backup = if is_pending { after(due, SignedDuration::from_secs(spec.deadline_seconds)) } else { due };
     // The first backup has its own deadline.
     let recorder = spec.recorder.as_ref().filter(|_| !spec.suspend).zip(status.recovery_point.as_ref());
+    // A recorder that was just added, or resumed, has the same time to start.
+    let recording = status.conditions.iter().find(|one| one.type_ == RECORDING && one.status != "False");
+    let started = recording.map_or(created, |one| one.last_transition_time.0);
     let recorder = recorder.map(|(recorder, point)| {
-        after(point.0.max(created), RECORDER_TOLERANCE + SignedDuration::from_millis(2 * recorder.interval_ms))
+        after(
+            point.0.max(started).max(created),
+            RECORDER_TOLERANCE + SignedDuration::from_millis(2 * recorder.interval_ms),
+        )
     });
     recorder.map_or(backup, |recorder| recorder.min(backup))
 }
@@ -63,7 +72,9 @@ pub fn condition(
             let message = format!("the newest state that can be restored is from {:.0}: {}", point.0, cause(status));
             ("False", "Overdue", message)
         }
-        None => ("False", "Overdue", format!("this schedule has stored no backup: {}", cause(status))),
+        None => {
+            ("False", "Overdue", format!("this schedule has no backup of this cluster in its store: {}", cause(status)))
+        }
     }
 }
 
@@ -95,13 +106,22 @@ mod tests {
     fn deadline_follows_from_schedule_and_results() {
         let (backed_up, recorded) = (success("2026-11-28T05:00:20Z"), "2026-11-28T05:10:00Z");
         let recording = json!({"lastSuccess": backed_up, "recoveryPoint": recorded});
+        let mut starting = recording.clone();
+        starting["conditions"] = json!([{"type": RECORDING, "status": "Unknown", "reason": "Starting", "message": "",
+            "lastTransitionTime": "2026-11-28T05:40:00Z"}]);
         for (spec, status, expected) in [
             (json!({}), json!({}), "06:00:00"),
             (json!({"immediate": true, "deadlineSeconds": 60}), json!({}), "04:31:00"),
             (json!({"recorder": {}}), json!({}), "05:30:00"),
             (json!({"schedule": "61 * * * *"}), json!({}), "04:30:00"),
             (json!({}), json!({"lastSuccess": backed_up}), "07:00:00"),
-            (json!({}), json!({"lastSuccess": backed_up, "consecutiveFailures": 1}), "06:00:00"),
+            (
+                json!({}),
+                json!({"lastSuccess": backed_up, "recoveryPoint": recorded, "consecutiveFailures": 1}),
+                "06:00:00",
+            ),
+            (json!({}), json!({"consecutiveFailures": 1}), "04:30:00"),
+            (json!({"recorder": {}}), starting, "05:45:06"),
             (json!({}), json!({"lastSuccess": success("2026-11-01T00:00:00Z")}), "06:00:00"),
             (json!({"recorder": {}}), recording.clone(), "05:15:06"),
             (json!({"recorder": {"intervalMs": 3_600_000}}), recording, "07:00:00"),

@@ -28,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(15);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 /// Poll interval for a missing cluster or Secret, whose creation triggers no reconcile.
 const BLOCKED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between attempts at the first backup of a cluster with `bootstrap.auto`, which a disaster would lose.
+const FIRST_BACKUP_RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
 /// Number of revisions by which the PITR recorder may lag before the status reports it. Includes revisions buffered for
 /// the next upload.
 const MAX_RECORDER_LAG: i64 = 100_000;
@@ -71,8 +73,9 @@ pub fn next(observed: &ObservedSchedule<'_>) -> ScheduleDecision {
     update_history(observed, &mut decision);
     update_recorder_status(observed, &mut decision);
     let recorder = observed.recorder.as_ref().and_then(|report| report.as_ref().ok());
-    let recorder = recorder.filter(|_| changed_cluster_id(observed, &decision).is_none());
-    decision.status.recovery_point = recovery_point::advance(&decision.status, recorder).map(Time);
+    let is_backed_up = missing_backup(observed, &decision).is_none();
+    decision.status.recovery_point =
+        recovery_point::advance(&decision.status, recorder).filter(|_| is_backed_up).map(Time);
     let is_failing = decision.status.consecutive_failures > 0;
     if !is_failing || decision.status.settings_hash.is_none() {
         decision.status.settings_hash = Some(observed.settings_hash.clone());
@@ -229,31 +232,52 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
 
 /// Returns the name of a backup that can't wait for its due time, and the reason.
 fn unscheduled(observed: &ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<(String, String)> {
-    // The suffixes are truncated, so that the backup's Job names fit Kubernetes' limit of 63 characters.
-    let name = |kind: &str, id: &str| format!("{}-{kind}-{}", observed.schedule.name_any(), id.get(..12).unwrap_or(id));
     let status = &decision.status;
     if status.consecutive_failures > 0 {
-        let is_changed = status.settings_hash.as_ref() != Some(&observed.settings_hash);
-        let why = "the spec or a Secret has changed since the last failure".to_owned();
-        return is_changed.then(|| (name("retry", &observed.settings_hash), why));
+        if status.settings_hash.as_ref() != Some(&observed.settings_hash) {
+            let why = "the spec or a Secret has changed since the last failure".to_owned();
+            return Some((backup_name(observed, "retry", &observed.settings_hash), why));
+        }
+        let failed = status.last_failure.as_ref()?.time.0;
+        let is_due = observed.now.duration_since(failed) >= FIRST_BACKUP_RETRY_INTERVAL;
+        let is_urgent = observed.auto_since.is_some() && status.recovery_point.is_none();
+        let name = backup_name(observed, "retry", &failed.as_second().to_string());
+        return (is_urgent && is_due).then(|| (name, "this cluster has no backup yet".to_owned()));
     }
     if let Some(gap) = uncovered_gap(decision) {
         let name = format!("{}-gap-{}", observed.schedule.name_any(), gap.resumed_at);
         return Some((name, format!("revisions after {} were not recorded", gap.after)));
     }
-    if let Some(id) = changed_cluster_id(observed, decision) {
-        return Some((name("of", id), "the last backup is of an earlier cluster with another id".to_owned()));
+    missing_backup(observed, decision).filter(|_| observed.cluster_id.is_some())
+}
+
+/// Truncates `id`, so that the backup's Job names fit Kubernetes' limit of 63 characters.
+fn backup_name(observed: &ObservedSchedule<'_>, kind: &str, id: &str) -> String {
+    format!("{}-{kind}-{}", observed.schedule.name_any(), id.get(..12).unwrap_or(id))
+}
+
+/// Returns a name and a reason, if the current store needs a first backup of the current cluster.
+fn missing_backup(observed: &ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<(String, String)> {
+    let (schedule, last) = (observed.schedule, decision.status.last_success.as_ref());
+    if let Some(backup) = last.and_then(|last| observed.backups.iter().find(|one| one.name_any() == last.name)) {
+        let backed_up_id = backup.status.as_ref().and_then(|status| status.cluster_id.as_ref());
+        if let Some(id) = observed.cluster_id.as_ref().filter(|now| backed_up_id.is_some_and(|then| then != *now)) {
+            let why = "the last backup is of an earlier cluster with another id";
+            return Some((backup_name(observed, "of", id), why.to_owned()));
+        }
+        if backup.spec.store != schedule.spec.store {
+            let generation = schedule.metadata.generation.unwrap_or_default().to_string();
+            return Some((backup_name(observed, "store", &generation), "spec.store has changed".to_owned()));
+        }
     }
-    let spec = &observed.schedule.spec;
-    let since = match &status.last_success {
+    let since = match last {
         Some(success) => observed.auto_since.filter(|since| success.finished.0 < *since),
-        None if spec.immediate => None,
+        None if schedule.spec.immediate => None,
         None => {
-            observed.auto_since.or(spec.recorder.as_ref().and(observed.schedule.creation_timestamp()).map(|at| at.0))
+            observed.auto_since.or(schedule.spec.recorder.as_ref().and(schedule.creation_timestamp()).map(|at| at.0))
         }
     };
-    let since = since.filter(|_| observed.cluster_id.is_some())?.as_second().to_string();
-    Some((name("first", &since), "this cluster has no backup yet".to_owned()))
+    Some((backup_name(observed, "first", &since?.as_second().to_string()), "this cluster has no backup yet".to_owned()))
 }
 
 /// Returns the revisions that the PITR recorder missed, unless a later backup covers them.
@@ -261,14 +285,6 @@ fn uncovered_gap(decision: &ScheduleDecision) -> Option<&Gap> {
     let gap = decision.status.recorder.as_ref()?.gap.as_ref()?;
     let covered = decision.status.last_success.as_ref().map_or(0, |success| success.revision);
     (gap.resumed_at > covered).then_some(gap)
-}
-
-/// Returns the id of the current cluster, if the last backup was taken from an earlier cluster of the same name.
-fn changed_cluster_id<'a>(observed: &'a ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<&'a String> {
-    let last = decision.status.last_success.as_ref()?;
-    let backed_up_id =
-        observed.backups.iter().find(|backup| backup.name_any() == last.name)?.status.as_ref()?.cluster_id.as_ref()?;
-    observed.cluster_id.as_ref().filter(|now| *now != backed_up_id)
 }
 
 /// Builds an EtcdBackup from the schedule. The names of regular backups contain their due time, which prevents
@@ -396,8 +412,10 @@ fn update_recorder_status(observed: &ObservedSchedule<'_>, decision: &mut Schedu
         },
         Some(Ok(reported)) => {
             let gap = reported.gap.clone().or(previous_gap);
-            match &reported.trouble {
-                Some(problem) => new_status(RecorderPhase::Behind, Some(problem.clone()), gap),
+            // Without the changes of users, a restore would bring revoked passwords back.
+            let access = reported.access_trouble.as_ref().map(|why| format!("users and roles aren't recorded: {why}"));
+            match reported.trouble.clone().or(access) {
+                Some(problem) => new_status(RecorderPhase::Behind, Some(problem), gap),
                 None if reported.lag_revisions > MAX_RECORDER_LAG => {
                     new_status(RecorderPhase::Behind, Some("the recorder is catching up".to_owned()), gap)
                 }
@@ -531,7 +549,11 @@ pub(super) mod tests {
     }
 
     fn decide_at(schedule: &EtcdBackupSchedule, now: &str, backups: Vec<EtcdBackup>) -> ScheduleDecision {
-        next(&ObservedSchedule {
+        next(&observed_at(schedule, now, backups))
+    }
+
+    fn observed_at<'a>(schedule: &'a EtcdBackupSchedule, now: &str, backups: Vec<EtcdBackup>) -> ObservedSchedule<'a> {
+        ObservedSchedule {
             schedule,
             blocker: None,
             cluster_id: None,
@@ -541,7 +563,7 @@ pub(super) mod tests {
             recorder: None,
             drill: None,
             now: now.parse().unwrap(),
-        })
+        }
     }
 
     fn created(decision: &ScheduleDecision) -> Option<String> {
@@ -563,6 +585,32 @@ pub(super) mod tests {
             created(&decide_at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(),
             Some("s-20261128043000")
         );
+    }
+
+    #[test]
+    fn backup_in_another_store_is_no_recovery_point() {
+        let backups = || vec![completed("old", "2026-11-28T05:00:20Z", 7)];
+        let status = decide_at(&schedule(json!({}), json!({})), "2026-11-28T05:01:00Z", backups()).status;
+        assert!(status.recovery_point.is_some());
+        let moved = schedule(json!({"store": {"s3": {"bucket": "other"}}}), json!(status));
+        let decision = next(&ObservedSchedule {
+            cluster_id: Some("a1".to_owned()),
+            ..observed_at(&moved, "2026-11-28T05:02:00Z", backups())
+        });
+        assert_eq!((created(&decision).as_deref(), decision.status.recovery_point), (Some("s-store-0"), None));
+    }
+
+    #[test]
+    fn failed_first_backup_of_auto_cluster_is_overdue_and_retried() {
+        let daily = schedule(json!({"schedule": "0 0 * * *"}), json!({}));
+        for (now, is_retried) in [("2026-11-28T04:32:00Z", false), ("2026-11-28T04:36:00Z", true)] {
+            let decision = next(&ObservedSchedule {
+                auto_since: "2026-11-28T04:30:00Z".parse().ok(),
+                ..observed_at(&daily, now, vec![failed("f", "2026-11-28T04:31:00Z")])
+            });
+            let met = decision.status.conditions.iter().find(|one| one.type_ == RECOVERY_POINT_MET).unwrap();
+            assert_eq!((met.status.as_str(), decision.create.is_some()), ("False", is_retried));
+        }
     }
 
     #[test]

@@ -41,10 +41,15 @@ pub fn is_in_progress(world: &World) -> bool {
     pending_spec(world).is_some()
 }
 
-/// Returns the retained PVCs. `bootstrap.auto` skips those that Kubernetes is about to delete with their owner.
+/// Returns the retained PVCs. `bootstrap.auto` skips those of removed members, and those that Kubernetes is about to
+/// delete with their owner.
 fn candidates(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
     let is_auto = world.cluster.spec.auto_bootstrap().is_some();
-    world.retained_pvcs.iter().filter(move |pvc| !is_auto || pvc.owner_references().is_empty())
+    let is_stale = |pvc: &PersistentVolumeClaim| {
+        let has = |annotation| pvc.annotations().contains_key(annotation);
+        has(label::REMOVED) && !has(label::DATA_OF) || !pvc.owner_references().is_empty()
+    };
+    world.retained_pvcs.iter().filter(move |pvc| !is_auto || !is_stale(pvc))
 }
 
 /// Creates the EtcdMember for the next retained PVC, or reports why that isn't possible.
@@ -208,6 +213,17 @@ mod tests {
         sim.scale(5);
         sim.converge();
         assert_eq!(sim.entries.len(), 5);
+    }
+
+    #[test]
+    fn auto_ignores_pvcs_of_removed_members() {
+        let mut sim = Sim::converged(3);
+        recreate_cluster(&mut sim, json!({"auto": {"store": {"s3": {"bucket": "b"}}}}));
+        assert!(from_pvcs::is_in_progress(&sim.world()));
+        for pvc in sim.pvcs.values_mut() {
+            *pvc.annotations_mut() = BTreeMap::from([(label::REMOVED.to_owned(), "true".to_owned())]);
+        }
+        assert!(!from_pvcs::is_in_progress(&sim.world()));
     }
 
     #[test]

@@ -99,6 +99,9 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
         return Some(rolling(message).waiting());
     }
     if let Some(step) = resize::step(world, candidate) {
+        if let Some(other) = world.members.iter().find(|member| resize::is_in_progress(world, member)) {
+            return Some(rolling(format!("resizes left: {left}; waiting for that of {}", other.name())).waiting());
+        }
         return Some(rolling(format!("{name} is resized in place; {left} to go")).with_step(step));
     }
     if !quorum_rules::can_restart(view, id) {

@@ -60,6 +60,10 @@ impl StateSelector {
                 return check_is_store(&**store).await.map(|()| None);
             }
             let (entry, warning) = newest_backup(&listed, &lifetimes(store, keys, &listed, &survey).await?)?;
+            let warning = match self.backup.cluster_id {
+                Some(_) => later_cluster(&catalogue::list(&**store, None).await?, entry).or(warning),
+                None => warning,
+            };
             (SelectedBackup { manifest: catalogue::read(&**store, &entry.manifest.id).await?, warning }, survey)
         };
         let history = HistoryId::of(&backup.manifest);
@@ -90,6 +94,18 @@ impl StateSelector {
         }
         failure
     }
+}
+
+/// Returns a warning if another cluster has a later backup. A cluster ID that stays in a manifest selects old data in the
+/// next disaster.
+fn later_cluster(all: &Listing, chosen: &Entry) -> Option<String> {
+    let newest = all.entries.iter().max_by_key(|entry| entry.time)?;
+    let Manifest { id, cluster_id, .. } = &newest.manifest;
+    (*cluster_id != chosen.manifest.cluster_id).then(|| {
+        format!(
+            "cluster {cluster_id} has the later backup {id}, which --cluster-id (bootstrap.auto.clusterId) left out"
+        )
+    })
 }
 
 fn choose_state(backup: &Manifest) -> String {

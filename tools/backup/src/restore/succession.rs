@@ -48,9 +48,10 @@ impl Lifetime {
 ///
 /// Only a cluster that ends later replaces another, so the result is empty only if `all` is.
 pub(super) fn unreplaced(all: &[Lifetime]) -> Vec<&Lifetime> {
-    // A branch is a declared clone, so it neither replaces the original nor is replaced by it.
+    // A cluster that restarts from its volumes gets a branch too, so only a branch that overlaps is a clone. It stays
+    // ambiguous, because it was declared.
     let replaces = |one: &Lifetime, other: &Lifetime| {
-        one.history.branch == other.history.branch && (one.succeeds(other) || one.outlived(other))
+        one.succeeds(other) || one.history.branch == other.history.branch && one.outlived(other)
     };
     let mut left: Vec<_> = all.iter().filter(|other| !all.iter().any(|one| replaces(one, other))).collect();
     left.sort_by_key(|lifetime| std::cmp::Reverse(lifetime.end));
@@ -102,9 +103,14 @@ mod tests {
     }
 
     #[test]
-    fn branch_never_replaces_original() {
-        let mut branch = cluster("a", [10, 11], [90, 95]);
-        branch.history.branch = Some("drill".to_owned());
-        assert_eq!(ids(&[cluster("a", [0, 9], [5, 90]), branch]), "aa");
+    fn branch_replaces_original_only_without_overlap() {
+        let branch = |days| {
+            let history = HistoryId { cluster_id: "b".to_owned(), branch: Some("again".to_owned()) };
+            Lifetime { history, ..cluster("b", days, [90, 95]) }
+        };
+        let original = || cluster("a", [0, 9], [5, 90]);
+        assert_eq!(ids(&[original(), branch([1, 1])]), "ab");
+        assert_eq!(ids(&[original(), branch([10, 11])]), "b");
+        assert_eq!(ids(&[original(), branch([10, 11]), cluster("c", [12, 12], [BUMP; 2])]), "c");
     }
 }
