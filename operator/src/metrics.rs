@@ -21,7 +21,6 @@ use crate::crd::v1alpha1::{
 };
 use crate::kubernetes::api_client::RequestCounters;
 use crate::observe::follower::RecorderReport;
-use crate::plan::backup::recovery_point;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
@@ -255,6 +254,7 @@ impl Metrics {
         &self,
         schedule: &EtcdBackupSchedule,
         status: &EtcdBackupScheduleStatus,
+        deadline: jiff::Timestamp,
         recorded: Option<&RecorderReport>,
     ) {
         let labels = ScheduleLabels {
@@ -269,7 +269,7 @@ impl Metrics {
             gauges.last_revision.get_or_create(&labels).set(success.revision);
             gauges.last_duration.get_or_create(&labels).set(success.duration_seconds);
         }
-        gauges.deadline.get_or_create(&labels).set(recovery_point::deadline(schedule, status).as_second());
+        gauges.deadline.get_or_create(&labels).set(deadline.as_second());
         gauges.failures.get_or_create(&labels).set(status.consecutive_failures.into());
         gauges.retained.get_or_create(&labels).set(status.backups);
         if let Some(recorder) = &status.recorder {
@@ -345,7 +345,12 @@ mod tests {
             "recorder": {"phase": "Recording"}, "rehearsal": {"phase": "Passed", "due": time, "backup": "b", "started": time},
         });
         let recorded = serde_json::from_value(json!({"recordedTo": {"revision": 1, "time": time}})).unwrap();
-        metrics.record_schedule(&schedule, &serde_json::from_value(status).unwrap(), Some(&recorded));
+        metrics.record_schedule(
+            &schedule,
+            &serde_json::from_value(status).unwrap(),
+            jiff::Timestamp::UNIX_EPOCH,
+            Some(&recorded),
+        );
         let text = metrics.encode().unwrap();
         let read = |file: &str| std::fs::read_to_string(format!("../charts/quorate-operator/{file}")).unwrap();
         let (rules, dashboard) = (&read("templates/rules.yaml"), &read("files/dashboards/clusters.json"));

@@ -1,12 +1,11 @@
 //! The reconcilers: [`cluster`], [`backup`], [`schedule`] and [`restore_request`]. Each observes the state, plans the
-//! next action, executes it and updates the status. [`user`] is part of a cluster's reconcile. [`undecodable`] reports resources that can't be decoded and so
-//! never reach a reconciler.
+//! next action, executes it and updates the status. [`user`] is part of a cluster's reconcile. [`undecodable`] reports
+//! resources that can't be decoded and so never reach a reconciler.
 
 mod adopt;
 mod auth;
 pub mod backup;
 pub mod cluster;
-mod drill;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod job;

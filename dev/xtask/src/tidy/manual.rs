@@ -31,6 +31,7 @@ const STABLE: &[&str] = &[
     "docs/operator/runbooks.md#lost-quorum",
     "docs/operator/runbooks.md#quorateauditstalled",
     "docs/operator/runbooks.md#quoratebackupgap",
+    "docs/operator/runbooks.md#quoratebackupoverdue",
     "docs/operator/runbooks.md#quoratebackupsfail",
     "docs/operator/runbooks.md#quoratebackuptooold",
     "docs/operator/runbooks.md#quorateclusterunavailable",

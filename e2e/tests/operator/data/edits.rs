@@ -37,23 +37,23 @@ pub async fn new_storage_class_and_size_lose_no_write_although_operator_is_kille
     writer.check_history(env).await;
 }
 
-pub async fn memory_is_resized_in_place_unless_qos_class_changes(env: &mut OperatorEnv) {
+pub async fn memory_is_resized_in_place_where_kubernetes_allows_it(env: &mut OperatorEnv) {
     let namespace = Namespace::of(env);
     let memory = |size: &str| json!({"resources": {"limits": {"memory": size}}, "resizeInPlace": true});
     let cluster = namespace.cluster("sample", memory("300Mi")).await;
     let pod = format!("pods/{}", text(&cluster["status"]["leader"]));
-    let uid = namespace.get(&pod).await["metadata"]["uid"].take();
+    let before = namespace.get(&pod).await;
+    // The tests turn resizing off in kubelet 1.34. Kubernetes recognizes such a node by this field.
+    let can_resize = before["status"]["containerStatuses"][0]["resources"].is_object();
 
     namespace.patch_spec("etcdclusters/sample", memory("400Mi")).await;
-    // The tests' kubelets have no cgroups for pods, so only the API server shows the resize.
-    let is_resized = |pod: &Value| pod["spec"]["containers"][0]["resources"]["limits"]["memory"] == "400Mi";
-    let resized = namespace.until("the new limit", &pod, is_resized).await;
-    assert_eq!(
-        (&resized["metadata"]["uid"], &resized["status"]["containerStatuses"][0]["restartCount"]),
-        (&uid, &json!(0))
-    );
+    namespace.ready("etcdclusters/sample").await;
+    let resized = namespace.get(&pod).await;
+    assert_eq!(resized["spec"]["containers"][0]["resources"]["limits"]["memory"], "400Mi");
+    assert_eq!(resized["metadata"]["uid"] == before["metadata"]["uid"], can_resize);
+    assert_eq!(resized["status"]["containerStatuses"][0]["restartCount"], 0);
 
     namespace.patch_spec("etcdclusters/sample", json!({"resources": null})).await;
     namespace.ready("etcdclusters/sample").await;
-    assert_ne!(namespace.get(&pod).await["metadata"]["uid"], uid);
+    assert_ne!(namespace.get(&pod).await["metadata"]["uid"], resized["metadata"]["uid"]);
 }

@@ -170,7 +170,7 @@ async fn misconfigured_s3_store_is_neither_empty_nor_an_outage() {
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let cli = Ctl::new(binaries::backup().unwrap())
-            .variable("AWS_ENDPOINT", &format!("http://{}", listener.local_addr().unwrap()))
+            .variable("AWS_ENDPOINT", format!("http://{}", listener.local_addr().unwrap()))
             .variable("AWS_ALLOW_HTTP", "true")
             .variable("AWS_ACCESS_KEY_ID", "user")
             .variable("AWS_SECRET_ACCESS_KEY", "not-a-secret");

@@ -1,5 +1,7 @@
 //! Reconciles an `EtcdBackupSchedule`. It creates EtcdBackups when they are due, and runs the PITR recorder.
 
+mod drill;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,13 +13,14 @@ use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 
 use super::saved::{original_status, write_and_save};
-use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, backups_of, drill, refetch, sync_deployment};
+use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, backups_of, refetch, sync_deployment};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
 use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
 use crate::desired::backup::worker::{self, BackupCommand};
 use crate::observe::{follower as observed, pod, secret_versions, source};
 use crate::plan::backup::REFERENCE_MISSING;
+use crate::plan::backup::recovery_point;
 use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision};
 use crate::{act, digest, events};
 
@@ -33,7 +36,8 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         return Ok(Action::requeue(STEP_DELAY));
     }
     // The alert must also fire if every reconcile fails from here on.
-    context.metrics.record_schedule(&schedule, &schedule.status.clone().unwrap_or_default(), None);
+    let before = schedule.status.clone().unwrap_or_default();
+    context.metrics.record_schedule(&schedule, &before, recovery_point::deadline(&schedule, &before), None);
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
     // A failure to create the PITR recorder or a restore drill must not block backups.
     let recorder = match sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await {
@@ -64,6 +68,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     context.metrics.record_schedule(
         &schedule,
         &status,
+        recovery_point::deadline(&schedule, &status),
         observed.recorder.as_ref().and_then(|report| report.as_ref().ok()),
     );
     let backups: Api<EtcdBackup> = Api::namespaced(context.client.clone(), &namespace);

@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::Api;
 
-use super::{Context, Error};
 use crate::certificates::rotation;
 use crate::crd::condition;
 use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
@@ -16,6 +15,7 @@ use crate::kubernetes::is_owned_by;
 use crate::observe::kubernetes;
 use crate::plan::backup::drill::{self, DrillDecision, ObservedDrill};
 use crate::plan::backup::schedule;
+use crate::reconcile::{Context, Error};
 use crate::{act, desired};
 
 /// Starts or continues a restore drill. Returns its status and an optional requeue delay.
