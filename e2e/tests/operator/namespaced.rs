@@ -90,7 +90,7 @@ async fn clusters_return_from_their_manifests_and_change_storage() {
     store::start(&kubernetes).await;
     in_namespaces!(
         &kubernetes,
-        "disaster" => disaster::same_manifests_bring_cluster_back_from_pvcs_and_twice_from_store,
+        "disaster" => disaster::same_manifests_bring_cluster_back_from_pvcs_and_from_store,
         "storage" => edits::new_storage_class_and_size_lose_no_write_although_operator_is_killed,
         "resize" => edits::memory_is_resized_in_place_where_kubernetes_allows_it,
     )

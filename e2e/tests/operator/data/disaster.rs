@@ -65,7 +65,7 @@ async fn count(env: &OperatorEnv, prefix: &'static str) -> i64 {
     env.netns_runtime().unwrap().run(read).await.unwrap()
 }
 
-pub async fn same_manifests_bring_cluster_back_from_pvcs_and_twice_from_store(env: &mut OperatorEnv) {
+pub async fn same_manifests_bring_cluster_back_from_pvcs_and_from_store(env: &mut OperatorEnv) {
     let namespace = Namespace::of(env);
     apply_manifests(env).await;
     let empty = wait_until_protected(namespace).await;
@@ -99,6 +99,13 @@ pub async fn same_manifests_bring_cluster_back_from_pvcs_and_twice_from_store(en
     let from_pvcs = wait_until_protected(namespace).await;
     assert_eq!(from_pvcs["status"]["clusterId"], restored["status"]["clusterId"]);
     assert_eq!(count(env, "first/").await, kept);
+
+    // That cluster has the same ID, and its backups continue the earlier ones.
+    let third = delete_under_writer(env, "third/").await;
+    Namespace::create(&env.kubernetes, env.namespace).await;
+    apply_manifests(env).await;
+    wait_until_protected(namespace).await;
+    assert!(count(env, "third/").await >= third);
     namespace.patch_spec(CLUSTER, json!({"bootstrap": null})).await;
     namespace.ready(CLUSTER).await;
 }
