@@ -164,6 +164,13 @@ pub fn mark_surplus(world: &World, view: &ClusterView) -> Option<Decision> {
     )
 }
 
+/// Counts the voters that stay in the zone of `entry`. Returns 0 if its zone is unknown.
+pub fn voters_in_zone(world: &World, view: &ClusterView, entry: &MemberEntry) -> usize {
+    let zone = |entry: &MemberEntry| world.zones.get(&world.member_of(entry)?.name());
+    let staying = world.local_voters(view).filter(|other| !world.is_marked_for_removal(other));
+    staying.filter(|other| zone(other).is_some() && zone(other) == zone(entry)).count()
+}
+
 /// Returns a sort key: the member with the lowest key is removed first. In order of importance, it favours the leader,
 /// ready members, members in a zone with few others, members alone on their node, and older members.
 fn keep_priority(world: &World, view: &ClusterView, entry: &MemberEntry) -> impl Ord + use<> {
@@ -178,9 +185,7 @@ fn keep_priority(world: &World, view: &ClusterView, entry: &MemberEntry) -> impl
             .count()
             > 1;
     let created = member.and_then(|member| member.object.metadata.creation_timestamp.as_ref().map(|time| time.0));
-    let zone = |entry: &MemberEntry| world.zones.get(&world.member_of(entry)?.name());
-    let staying = world.local_voters(view).filter(|other| !world.is_marked_for_removal(other));
-    let in_zone = staying.filter(|other| zone(other).is_some() && zone(other) == zone(entry)).count();
+    let in_zone = voters_in_zone(world, view, entry);
     let (is_leader, is_ready) = (view.leader() == entry.id, view.is_ready(entry.id));
     (is_leader, is_ready, Reverse(in_zone), !shares_node, Reverse(created), entry.name.clone())
 }

@@ -13,7 +13,7 @@ use crate::crd::status::Phase;
 use crate::desired::pod::ZONE_LABEL;
 use crate::desired::requested_storage;
 use crate::observe::{ClusterView, Member, MemberEntry, World};
-use crate::plan::membership::quorum_rules;
+use crate::plan::membership::{quorum_rules, scale_down};
 use crate::plan::step::{Decision, Step, Summary};
 
 fn remaining<'a>(world: &'a World, view: &'a ClusterView) -> impl Iterator<Item = &'a MemberEntry> {
@@ -26,11 +26,10 @@ fn is_outdated(world: &World, member: &Member) -> bool {
 
 /// Returns the next voter to replace: one from the zone with the most voters, and otherwise the leader last.
 fn outdated<'a>(world: &'a World, view: &'a ClusterView) -> Option<(&'a Member, &'a MemberEntry)> {
-    let zone = |entry: &MemberEntry| world.zones.get(&world.member_of(entry)?.name());
     let all = remaining(world, view).filter_map(|entry| Some((world.member_of(entry)?, entry)));
     all.filter(|(member, _)| is_outdated(world, member)).min_by_key(|(member, entry)| {
-        let in_zone = remaining(world, view).filter(|other| zone(other).is_some() && zone(other) == zone(entry));
-        (view.is_ready(entry.id), Reverse(in_zone.count()), entry.id == view.leader(), member.name())
+        let in_zone = scale_down::voters_in_zone(world, view, entry);
+        (view.is_ready(entry.id), Reverse(in_zone), entry.id == view.leader(), member.name())
     })
 }
 
