@@ -30,8 +30,10 @@ async fn start_pod(namespace: Namespace<'_>, name: &str, from_secret: &[(&str, &
 }
 
 async fn etcdctl(namespace: Namespace<'_>, pod: &str, line: &str) -> Output {
-    let exec = ["exec", "--namespace", namespace.name, pod, "--", "/usr/local/bin/etcdctl", "--command-timeout=30s"];
-    namespace.kubernetes.kubectl(&[&exec[..], &Vec::from_iter(line.split(' '))].concat()).await.unwrap()
+    let exec = ["exec", "--namespace", namespace.name, pod, "--", "/usr/local/bin/etcdctl"];
+    // As in etcd, the dial timeout also limits the login, whose password hash takes seconds on a busy machine.
+    let timeouts = ["--dial-timeout=30s", "--command-timeout=30s"];
+    namespace.kubernetes.kubectl(&[&exec[..], &timeouts, &Vec::from_iter(line.split(' '))].concat()).await.unwrap()
 }
 
 async fn assert_refused(namespace: Namespace<'_>, pod: &str, line: &str, error: &str) {
