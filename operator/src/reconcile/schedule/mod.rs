@@ -57,7 +57,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         blocker: blocked_reason(&schedule, cluster.as_deref(), &namespace, &context).await?,
         cluster_id: cluster.as_deref().and_then(EtcdCluster::formed_id).map(|id| format!("{id:x}")),
         auto_since: cluster.as_deref().and_then(|one| Some(one.spec.auto_bootstrap().and(one.creation_timestamp())?.0)),
-        settings_hash: settings_hash(&schedule, &namespace, &context).await?,
+        settings_hash: settings_hash(&schedule, cluster.as_deref(), &namespace, &context).await?,
         backups,
         recorder,
         drill,
@@ -130,14 +130,20 @@ async fn sync_recorder(
     Ok(Some(observed::status(&pod).await.map_err(|why| pod::blocked_reason(&pod).unwrap_or(why))))
 }
 
-async fn settings_hash(schedule: &EtcdBackupSchedule, namespace: &str, context: &Context) -> kube::Result<String> {
+async fn settings_hash(
+    schedule: &EtcdBackupSchedule,
+    cluster: Option<&EtcdCluster>,
+    namespace: &str,
+    context: &Context,
+) -> kube::Result<String> {
     let spec = &schedule.spec;
     let mut command = BackupCommand::default();
     command.store(&spec.store, namespace, &spec.cluster_name);
     command.identity(spec.encryption.as_ref());
     let pod = command.pod(command.container("", &spec.worker), &spec.worker, BTreeMap::new());
     let secrets = secret_versions::hash(&context.client, namespace, worker::startup_secrets(&pod)).await?;
-    Ok(digest::short(format!("{:?} {secrets}", schedule.metadata.generation)))
+    let is_hibernated = cluster.is_some_and(|cluster| cluster.spec.replicas == 0);
+    Ok(digest::short(format!("{:?} {secrets} {is_hibernated}", schedule.metadata.generation)))
 }
 
 async fn blocked_reason(

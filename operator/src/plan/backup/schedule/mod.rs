@@ -1,4 +1,11 @@
 //! Plans the next action for an `EtcdBackupSchedule`.
+//!
+//! - [`history`]: its finished backups. [`status`]: its conditions.
+//! - [`unscheduled`]: backups that it takes before they are due.
+
+mod history;
+mod status;
+mod unscheduled;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,20 +14,15 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt;
 
-use super::{is_stuck, recovery_point, time_of};
+use self::status::finish;
+use super::{is_stuck, recovery_point};
 use crate::crd::backup;
 use crate::crd::label;
-use crate::crd::rehearsal::{REHEARSED, RehearsalPhase, RehearsalStatus};
-use crate::crd::schedule::{
-    BACKED_UP, ConcurrencyPolicy, Failure, Gap, Phase, RECORDING, RECOVERY_POINT_MET, RecorderPhase, RecorderStatus,
-    SCHEDULED, Success,
-};
-use crate::crd::v1alpha1::{
-    EtcdBackup, EtcdBackupSchedule, EtcdBackupScheduleStatus, EtcdBackupSpec, EtcdBackupStatus,
-};
+use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
+use crate::crd::schedule::{ConcurrencyPolicy, Phase};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdBackupScheduleStatus, EtcdBackupSpec};
 use crate::observe::follower::RecorderReport;
 use crate::plan::cron;
-use crate::plan::readiness::{self, Readiness};
 
 /// Requeue interval with a PITR recorder, and after a failure that a changed Secret may fix.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
@@ -28,11 +30,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(15);
 const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 /// Poll interval for a missing cluster or Secret, whose creation triggers no reconcile.
 const BLOCKED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Time between attempts at the first backup of a cluster with `bootstrap.auto`, which a disaster would lose.
-const FIRST_BACKUP_RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
-/// Number of revisions by which the PITR recorder may lag before the status reports it. Includes revisions buffered for
-/// the next upload.
-const MAX_RECORDER_LAG: i64 = 100_000;
 
 /// Observed state of a schedule, its backups and its PITR recorder.
 pub struct ObservedSchedule<'a> {
@@ -43,7 +40,7 @@ pub struct ObservedSchedule<'a> {
     pub cluster_id: Option<String>,
     /// When the cluster was created, if it has `bootstrap.auto`. It then needs a backup of its own at once.
     pub auto_since: Option<Timestamp>,
-    /// Changes with the spec, and with the Secrets that it names.
+    /// Changes with the spec, with the Secrets that it names, and when the cluster hibernates or resumes.
     pub settings_hash: String,
     /// Existing EtcdBackups that this schedule has created.
     pub backups: Vec<EtcdBackup>,
@@ -70,10 +67,10 @@ pub fn next(observed: &ObservedSchedule<'_>) -> ScheduleDecision {
         ScheduleDecision { status: schedule.status.clone().unwrap_or_default(), ..ScheduleDecision::default() };
     decision.status.observed_generation = schedule.metadata.generation;
     decision.status.rehearsal.clone_from(&observed.drill);
-    update_history(observed, &mut decision);
-    update_recorder_status(observed, &mut decision);
+    history::update(observed, &mut decision);
+    status::update_recorder(observed, &mut decision);
     let recorder = observed.recorder.as_ref().and_then(|report| report.as_ref().ok());
-    let is_backed_up = missing_backup(observed, &decision).is_none();
+    let is_backed_up = unscheduled::missing_backup(observed, &decision).is_none();
     decision.status.recovery_point =
         recovery_point::advance(&decision.status, recorder).filter(|_| is_backed_up).map(Time);
     let is_failing = decision.status.consecutive_failures > 0;
@@ -194,7 +191,7 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     let is_first = spec.immediate && decision.status.last_time.is_none();
     let unfinished: Vec<String> =
         observed.backups.iter().filter(|one| is_unfinished(one)).map(ResourceExt::name_any).collect();
-    if let Some((name, why)) = unscheduled(observed, decision)
+    if let Some((name, why)) = unscheduled::next(observed, decision)
         && unfinished.is_empty()
         // Each cause triggers only one extra backup.
         && observed.backups.iter().all(|backup| backup.name_any() != name)
@@ -230,63 +227,6 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
     None
 }
 
-/// Returns the name of a backup that can't wait for its due time, and the reason.
-fn unscheduled(observed: &ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<(String, String)> {
-    let status = &decision.status;
-    if status.consecutive_failures > 0 {
-        if status.settings_hash.as_ref() != Some(&observed.settings_hash) {
-            let why = "the spec or a Secret has changed since the last failure".to_owned();
-            return Some((backup_name(observed, "retry", &observed.settings_hash), why));
-        }
-        let failed = status.last_failure.as_ref()?.time.0;
-        let is_due = observed.now.duration_since(failed) >= FIRST_BACKUP_RETRY_INTERVAL;
-        let is_urgent = observed.auto_since.is_some() && status.recovery_point.is_none();
-        let name = backup_name(observed, "retry", &failed.as_second().to_string());
-        return (is_urgent && is_due).then(|| (name, "this cluster has no backup yet".to_owned()));
-    }
-    if let Some(gap) = uncovered_gap(decision) {
-        let name = format!("{}-gap-{}", observed.schedule.name_any(), gap.resumed_at);
-        return Some((name, format!("revisions after {} were not recorded", gap.after)));
-    }
-    missing_backup(observed, decision).filter(|_| observed.cluster_id.is_some())
-}
-
-/// Truncates `id`, so that the backup's Job names fit Kubernetes' limit of 63 characters.
-fn backup_name(observed: &ObservedSchedule<'_>, kind: &str, id: &str) -> String {
-    format!("{}-{kind}-{}", observed.schedule.name_any(), id.get(..12).unwrap_or(id))
-}
-
-/// Returns a name and a reason, if the current store needs a first backup of the current cluster.
-fn missing_backup(observed: &ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<(String, String)> {
-    let (schedule, last) = (observed.schedule, decision.status.last_success.as_ref());
-    if let Some(backup) = last.and_then(|last| observed.backups.iter().find(|one| one.name_any() == last.name)) {
-        let backed_up_id = backup.status.as_ref().and_then(|status| status.cluster_id.as_ref());
-        if let Some(id) = observed.cluster_id.as_ref().filter(|now| backed_up_id.is_some_and(|then| then != *now)) {
-            let why = "the last backup is of an earlier cluster with another id";
-            return Some((backup_name(observed, "of", id), why.to_owned()));
-        }
-        if backup.spec.store != schedule.spec.store {
-            let generation = schedule.metadata.generation.unwrap_or_default().to_string();
-            return Some((backup_name(observed, "store", &generation), "spec.store has changed".to_owned()));
-        }
-    }
-    let since = match last {
-        Some(success) => observed.auto_since.filter(|since| success.finished.0 < *since),
-        None if schedule.spec.immediate => None,
-        None => {
-            observed.auto_since.or(schedule.spec.recorder.as_ref().and(schedule.creation_timestamp()).map(|at| at.0))
-        }
-    };
-    Some((backup_name(observed, "first", &since?.as_second().to_string()), "this cluster has no backup yet".to_owned()))
-}
-
-/// Returns the revisions that the PITR recorder missed, unless a later backup covers them.
-fn uncovered_gap(decision: &ScheduleDecision) -> Option<&Gap> {
-    let gap = decision.status.recorder.as_ref()?.gap.as_ref()?;
-    let covered = decision.status.last_success.as_ref().map_or(0, |success| success.revision);
-    (gap.resumed_at > covered).then_some(gap)
-}
-
 /// Builds an EtcdBackup from the schedule. The names of regular backups contain their due time, which prevents
 /// duplicates.
 pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
@@ -316,204 +256,13 @@ pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
     }
 }
 
-/// Records the results of finished backups, and selects EtcdBackups for deletion: pruned backups, and failed backups
-/// beyond `failedHistoryLimit`.
-fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecision) {
-    let status = &mut decision.status;
-    let ended = |phase: backup::Phase| {
-        let mut ended: Vec<(&Time, &EtcdBackup)> = observed
-            .backups
-            .iter()
-            .filter(|backup| backup.status.as_ref().is_some_and(|status| status.phase == Some(phase)))
-            .filter_map(|backup| Some((finished_at(backup)?, backup)))
-            .collect();
-        ended.sort_by_key(|(time, _)| time.0);
-        ended
-    };
-    let (completed, failed) = (ended(backup::Phase::Completed), ended(backup::Phase::Failed));
-    if let Some((finished, newest)) = completed.last()
-        && let Some(reported) = &newest.status
-        && status.last_success.as_ref().is_none_or(|last| last.finished.0 < finished.0)
-    {
-        (status.successes, status.consecutive_failures) = (status.successes + 1, 0);
-        status.last_success = Some(Success {
-            name: newest.name_any(),
-            id: reported.id.clone().unwrap_or_default(),
-            revision: reported.revision.unwrap_or_default(),
-            finished: (*finished).clone(),
-            duration_seconds: reported.duration_seconds.unwrap_or_default(),
-            stored_size: reported.stored_size.clone().unwrap_or_default(),
-        });
-        if let Some(catalogue) = &reported.catalogue {
-            status.backups = catalogue.count;
-            status.stored_size = Some(catalogue.stored_size.clone());
-            // Delete the EtcdBackup resources whose data the retention policy has pruned. A backup was pruned if it
-            // finished before the oldest backup that is still in the store.
-            //
-            // The store's catalogue covers one cluster id, so ignore backups of other clusters or stores. Compare the
-            // finish time: the timestamp in a backup's id can be much earlier than its run.
-            let oldest = time_of(&catalogue.oldest);
-            let is_gone = |backup: &&EtcdBackup| {
-                let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == reported.cluster_id;
-                let finished = backup.status.as_ref().filter(is_listed).and_then(|status| status.finished.as_ref());
-                backup.spec.store == newest.spec.store
-                    && finished.zip(oldest).is_some_and(|(finished, oldest)| finished.0 < oldest)
-            };
-            decision
-                .delete
-                .extend(completed.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
-        }
-    }
-    count_failures(observed, &failed, decision);
-}
-
-/// Counts in the status, because `failedHistoryLimit` deletes the EtcdBackups. `failed` is sorted by time.
-fn count_failures(observed: &ObservedSchedule<'_>, failed: &[(&Time, &EtcdBackup)], decision: &mut ScheduleDecision) {
-    let status = &mut decision.status;
-    let succeeded = status.last_success.as_ref().map(|success| &success.finished);
-    let counted = status.last_failure.as_ref().map(|failure| &failure.time);
-    let after = |since: Option<&Time>| failed.iter().filter(|(time, _)| Some(*time) > since).count();
-    let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
-    let total = status.consecutive_failures.saturating_add(number(after(succeeded.max(counted))));
-    status.consecutive_failures = total.max(number(after(succeeded)));
-    // A failure is deleted only once a written status has counted it.
-    let limit = usize::try_from(observed.schedule.spec.failed_history_limit).unwrap_or_default();
-    let surplus = failed.len().saturating_sub(limit).min(failed.len() - after(counted));
-    decision.delete.extend(failed.iter().take(surplus).map(|(_, backup)| backup.name_any()));
-    if let Some((time, newest)) = failed.last().filter(|(time, _)| Some(*time) >= counted) {
-        let message = newest.status.as_ref().and_then(|status| status.message.clone()).unwrap_or_default();
-        status.last_failure = Some(Failure { name: newest.name_any(), time: (*time).clone(), message });
-    }
-}
-
-/// Returns the time at which the backup completed or failed.
-fn finished_at(backup: &EtcdBackup) -> Option<&Time> {
-    let status = backup.status.as_ref()?;
-    let failed = status.conditions.iter().find(|one| one.type_ == backup::COMPLETE);
-    status.finished.as_ref().or_else(|| failed.map(|one| &one.last_transition_time))
-}
-
-fn update_recorder_status(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecision) {
-    let status = &mut decision.status;
-    if observed.schedule.spec.recorder.is_none() || observed.schedule.spec.suspend {
-        status.recorder = None;
-        return;
-    }
-    let before = status.recorder.take();
-    let previous_gap = before.as_ref().and_then(|before| before.gap.clone());
-    let new_status = |phase, message, gap| Some(RecorderStatus { phase, message, gap });
-    status.recorder = match &observed.recorder {
-        None => new_status(RecorderPhase::Starting, None, previous_gap),
-        Some(Err(why)) => match before {
-            Some(before) if before.phase != RecorderPhase::Starting => {
-                new_status(RecorderPhase::Behind, Some(why.clone()), previous_gap)
-            }
-            _ => new_status(RecorderPhase::Starting, Some(why.clone()), previous_gap),
-        },
-        Some(Ok(reported)) => {
-            let gap = reported.gap.clone().or(previous_gap);
-            // Without the changes of users, a restore would bring revoked passwords back.
-            let access = reported.access_trouble.as_ref().map(|why| format!("users and roles aren't recorded: {why}"));
-            match reported.trouble.clone().or(access) {
-                Some(problem) => new_status(RecorderPhase::Behind, Some(problem), gap),
-                None if reported.lag_revisions > MAX_RECORDER_LAG => {
-                    new_status(RecorderPhase::Behind, Some("the recorder is catching up".to_owned()), gap)
-                }
-                None if status.last_success.is_none() => new_status(
-                    RecorderPhase::Waiting,
-                    Some("changes are recorded as soon as there is a first backup".to_owned()),
-                    gap,
-                ),
-                None => new_status(RecorderPhase::Recording, None, gap),
-            }
-        }
-    };
-    // Clear a gap in the PITR recording once a full backup covers it.
-    let covered = status.last_success.as_ref().map_or(0, |success| success.revision);
-    if let Some(recorder) = &mut status.recorder {
-        recorder.gap.take_if(|gap| gap.resumed_at <= covered);
-    }
-}
-
-fn finish(
-    observed: &ObservedSchedule<'_>,
-    mut decision: ScheduleDecision,
-    phase: Phase,
-    (scheduled, reason): (&str, &str),
-    message: String,
-) -> ScheduleDecision {
-    let status = &mut decision.status;
-    let (generation, now) = (observed.schedule.metadata.generation, observed.now);
-    let before = std::mem::take(&mut status.conditions);
-    let mut set_condition = |type_, what: (&str, &str, &str)| {
-        status.conditions.push(readiness::condition(&before, type_, what, generation, now));
-    };
-    set_condition(SCHEDULED, (scheduled, reason, &message));
-    match (&status.last_success, &status.last_failure, status.consecutive_failures) {
-        (_, Some(failure), 1..) => set_condition(BACKED_UP, ("False", "BackupFailed", &failure.message)),
-        (Some(success), _, _) => {
-            let detail = format!("{} has all data up to revision {}", success.name, success.revision);
-            set_condition(BACKED_UP, ("True", "Completed", &detail));
-        }
-        (None, _, _) => set_condition(BACKED_UP, ("Unknown", "NoBackupYet", "no backup has finished yet")),
-    }
-    if let Some(drill) = &status.rehearsal {
-        let detail = drill.message.clone().unwrap_or_default();
-        match (drill.phase, &drill.last_passed) {
-            (RehearsalPhase::Passed, _) => set_condition(REHEARSED, ("True", "Passed", &detail)),
-            (RehearsalPhase::Failed, _) => set_condition(REHEARSED, ("False", "RehearsalFailed", &detail)),
-            (RehearsalPhase::Running, Some(_)) => {
-                set_condition(REHEARSED, ("True", "Running", "another restore drill is running"))
-            }
-            (RehearsalPhase::Running, None) => {
-                set_condition(REHEARSED, ("Unknown", "Running", "the first restore drill is running"))
-            }
-        }
-    }
-    if let Some(recorder) = &status.recorder {
-        let detail = recorder.message.clone().unwrap_or_default();
-        match (&recorder.gap, recorder.phase) {
-            (Some(gap), _) => {
-                let detail =
-                    format!("revisions {} to {} were not recorded: {}", gap.after + 1, gap.resumed_at, gap.why);
-                set_condition(RECORDING, ("False", "Gap", &detail));
-            }
-            (None, RecorderPhase::Recording) => set_condition(RECORDING, ("True", "Recording", "changes are recorded")),
-            (None, RecorderPhase::Behind) => set_condition(RECORDING, ("False", "Behind", &detail)),
-            (None, RecorderPhase::Starting) => {
-                set_condition(RECORDING, ("Unknown", "Starting", "the pod of the recorder is starting"))
-            }
-            (None, RecorderPhase::Waiting) => set_condition(RECORDING, ("Unknown", "NoBackupYet", &detail)),
-        }
-    }
-    let readiness = match (phase, scheduled) {
-        (Phase::Invalid, _) => Readiness::Stalled,
-        // A suspended schedule matches its spec, so it is ready.
-        (Phase::Suspended, _) | (_, "True") => Readiness::Ready,
-        _ => Readiness::InProgress,
-    };
-    status.conditions.extend(readiness::conditions(&before, readiness, (reason, &message), generation, now));
-    status.phase = Some(phase);
-    status.message = Some(message);
-    let (is_met, reason, detail) = recovery_point::condition(observed.schedule, status, now);
-    status.conditions.push(readiness::condition(
-        &before,
-        RECOVERY_POINT_MET,
-        (is_met, reason, &detail),
-        generation,
-        now,
-    ));
-    if let Ok(left) = Duration::try_from(recovery_point::deadline(observed.schedule, status).duration_since(now)) {
-        decision.wait = decision.wait.min(left + Duration::from_secs(1));
-    }
-    decision
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::crd::rehearsal::REHEARSED;
+    use crate::crd::schedule::{Gap, RECORDING, RECOVERY_POINT_MET};
     use crate::desired::backup::job;
     use crate::plan::readiness::tests::kstatus;
 
@@ -685,15 +434,8 @@ pub(super) mod tests {
         assert_eq!(verdict(json!({"suspend": true}), Vec::new()), "Current");
         assert_eq!(verdict(json!({"schedule": "0 3 * *"}), Vec::new()), "Failed");
         let alone = next(&ObservedSchedule {
-            schedule: &schedule(json!({}), json!({})),
             blocker: Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())),
-            cluster_id: None,
-            auto_since: None,
-            settings_hash: "settings".to_owned(),
-            backups: Vec::new(),
-            recorder: None,
-            drill: None,
-            now: "2026-11-28T04:59:59Z".parse().unwrap(),
+            ..observed_at(&schedule(json!({}), json!({})), "2026-11-28T04:59:59Z", Vec::new())
         });
         assert_eq!(kstatus(None, &alone.status), "InProgress");
     }
@@ -822,17 +564,7 @@ pub(super) mod tests {
             let schedule = schedule(spec.clone(), status);
             let gap = Gap { after: 10, resumed_at: 20, why: "compacted".to_owned() };
             let recorder = Some(Ok(RecorderReport { gap: Some(gap), ..RecorderReport::default() }));
-            next(&ObservedSchedule {
-                cluster_id: None,
-                schedule: &schedule,
-                blocker: None,
-                backups,
-                recorder,
-                drill: None,
-                now: "2026-11-28T05:30:00Z".parse().unwrap(),
-                auto_since: None,
-                settings_hash: "settings".to_owned(),
-            })
+            next(&ObservedSchedule { recorder, ..observed_at(&schedule, "2026-11-28T05:30:00Z", backups) })
         };
         let first = || completed("one", "2026-11-28T05:00:05Z", 9);
         let open = with(json!({"lastTime": "2026-11-28T05:00:00Z"}), vec![first()]);
@@ -851,15 +583,8 @@ pub(super) mod tests {
         let schedule = schedule(json!({"recorder": {}}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
         let gap = Gap { after: 10, resumed_at: 20, why: "compacted".to_owned() };
         let decision = next(&ObservedSchedule {
-            cluster_id: None,
-            schedule: &schedule,
-            blocker: None,
-            backups: vec![completed("s-gap-20", "2026-11-28T05:10:00Z", 3)],
             recorder: Some(Ok(RecorderReport { gap: Some(gap), ..RecorderReport::default() })),
-            drill: None,
-            now: "2026-11-28T06:00:01Z".parse().unwrap(),
-            auto_since: None,
-            settings_hash: "settings".to_owned(),
+            ..observed_at(&schedule, "2026-11-28T06:00:01Z", vec![completed("s-gap-20", "2026-11-28T05:10:00Z", 3)])
         });
         assert_eq!(created(&decision).as_deref(), Some("s-20261128060000"));
     }
@@ -873,15 +598,8 @@ pub(super) mod tests {
         let with = |now: Option<&str>, backups: Vec<EtcdBackup>| {
             let now = now.map(str::to_owned);
             created(&next(&ObservedSchedule {
-                schedule: &schedule,
-                blocker: None,
                 cluster_id: now,
-                auto_since: None,
-                settings_hash: "settings".to_owned(),
-                backups,
-                recorder: None,
-                drill: None,
-                now: "2026-11-28T05:10:00Z".parse().unwrap(),
+                ..observed_at(&schedule, "2026-11-28T05:10:00Z", backups)
             }))
         };
         assert_eq!(with(Some("b2"), vec![last.clone()]).as_deref(), Some("s-of-b2"));
@@ -899,15 +617,8 @@ pub(super) mod tests {
         last.status.as_mut().unwrap().cluster_id = Some("a1".to_owned());
         for (now, cluster_id) in [("2026-11-28T05:10:00Z", "f687c7a9675b14b1"), ("2026-11-28T06:00:01Z", "a1")] {
             let decision = next(&ObservedSchedule {
-                schedule: &schedule,
-                blocker: None,
                 cluster_id: Some(cluster_id.to_owned()),
-                auto_since: None,
-                settings_hash: "settings".to_owned(),
-                backups: vec![last.clone()],
-                recorder: None,
-                drill: None,
-                now: now.parse().unwrap(),
+                ..observed_at(&schedule, now, vec![last.clone()])
             });
             let name = created(&decision).unwrap();
             for job in [job::backup_job_name(&name), job::delete_job_name(&name)] {
