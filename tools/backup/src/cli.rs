@@ -229,6 +229,9 @@ async fn run_restore(command: FromStore<Restore>, is_operator: bool) -> Result<V
         return Ok(restore_report(command.run_from_snapshot(&source, &*store, &name).await?));
     }
     let keys = access.keys()?;
+    if command.allow_empty {
+        command.choice.follow_successors(&store, &keys).await?;
+    }
     let Some(state) = command.choice.choose(&store, &keys).await? else {
         return if may_be_empty { Ok(json!({"empty": true})) } else { Err(command.choice.empty_error()) };
     };

@@ -80,6 +80,27 @@ impl StateSelector {
         Ok(Some(SelectedState { backup, target: Some(RecoveryTarget::Revision(revision)), log: Some(*log) }))
     }
 
+    /// Replaces `--cluster-id` by the cluster that has succeeded it, if that has a backup. Otherwise an ID that stays in
+    /// a start script or a manifest would select old data in the next disaster.
+    pub async fn follow_successors(
+        &mut self,
+        store: &Arc<dyn ObjectStore>,
+        keys: &DecryptionKeys,
+    ) -> Result<(), Failure> {
+        let Some(id) = self.backup.cluster_id.as_ref().filter(|_| self.backup.id.is_none()) else { return Ok(()) };
+        let listed = catalogue::list(&**store, None).await?;
+        let all = lifetimes(store, keys, &listed, &Survey::list(&**store, None).await?).await?;
+        let has_backup =
+            |one: &&Lifetime| listed.entries.iter().any(|entry| HistoryId::of(&entry.manifest) == one.history);
+        let named = || all.iter().filter(|one| one.history.cluster_id == *id);
+        let is_later = |one: &&Lifetime| named().next().is_some() && named().all(|named| one.succeeds(named));
+        let successors: Vec<Lifetime> = all.iter().filter(has_backup).filter(is_later).cloned().collect();
+        if !successors.is_empty() {
+            self.backup.cluster_id = Some(newest_backup(&listed, &successors)?.0.manifest.cluster_id.clone());
+        }
+        Ok(())
+    }
+
     /// The failure of a command that needs a backup, if [`Self::choose`] has returned `None`.
     pub fn empty_error(&self) -> Failure {
         select::missing_error(&self.backup, None)
@@ -96,8 +117,7 @@ impl StateSelector {
     }
 }
 
-/// Returns a warning if another cluster has a later backup. A cluster ID that stays in a manifest selects old data in the
-/// next disaster.
+/// Returns a warning if another cluster has a later backup.
 fn later_cluster(all: &Listing, chosen: &Entry) -> Option<String> {
     let newest = all.entries.iter().max_by_key(|entry| entry.time)?;
     let Manifest { id, cluster_id, .. } = &newest.manifest;
@@ -354,6 +374,25 @@ mod tests {
         assert_eq!(store.latest().await, "b-1000000002 to 1000000002");
         assert_eq!(store.outcome(of_cluster("a")).await, "a-5 to 9");
         assert_eq!(store.outcome(with_id("a-5")).await, "a-5 to 9");
+    }
+
+    #[tokio::test]
+    async fn cluster_id_follows_successors_with_a_backup_but_no_clone() {
+        let (store, keys) = (Store::new(), DecryptionKeys::default());
+        let follow = async || {
+            let mut selector = StateSelector { backup: of_cluster("a"), latest: true };
+            selector.follow_successors(&store.0, &keys).await.map(|()| selector.backup.cluster_id.unwrap())
+        };
+        store.backup(0xa, day(0), 5).await;
+        store.backup(0xc, day(1), BUMP).await;
+        store.backup(0xa, day(2), 9).await;
+        store.chunk(0xb, day(3), BUMP, BUMP + 1).await;
+        assert_eq!(follow().await.unwrap(), "a");
+        store.backup(0xb, day(4), BUMP + 2).await;
+        store.backup(0xc, day(5), BUMP + 7).await;
+        assert_eq!(follow().await.unwrap(), "b");
+        store.backup(0xd, day(6), 1 + BUMP).await;
+        assert_eq!(follow().await.unwrap_err().error, Reason::BackupAmbiguous);
     }
 
     #[tokio::test]

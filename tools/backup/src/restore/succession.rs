@@ -33,7 +33,7 @@ impl Lifetime {
     }
 
     /// A cluster that started empty after a disaster is later too, but has a lower revision.
-    fn succeeds(&self, other: &Self) -> bool {
+    pub(super) fn succeeds(&self, other: &Self) -> bool {
         other.end < self.start && other.highest_revision <= self.lowest_revision
     }
 
