@@ -193,10 +193,17 @@ async fn certificates_switch_between_cert_manager_secrets_and_auto() {
     };
     env.until("sample", "a message about cert-manager", mentions("cert-manager is not installed")).await.unwrap();
 
+    env.kill().await.unwrap();
     env.apply(&certificate_crd().to_string()).await.unwrap();
     let established = |crd: &Value| quorate_e2e::kubernetes::api::is_true(crd, "Established");
     let path = format!("{CRDS}/certificates.cert-manager.io");
     env.kubernetes.api().until("the kind", Duration::from_secs(60), &path, established).await.unwrap();
+    let other =
+        json!({"apiVersion": "cert-manager.io/v1", "kind": "Certificate", "metadata": {"name": "sample-server-tls"}});
+    env.apply(&other.to_string()).await.unwrap();
+    env.launch().unwrap();
+    env.until("sample", "a message about the name", mentions("needs that name")).await.unwrap();
+    env.kubernetes.api().expect(Method::DELETE, &format!("{CERTIFICATES}/sample-server-tls"), None).await.unwrap();
     env.until("sample", "a message about the issuer", mentions("is not issued")).await.unwrap();
     issue(&env, &mut first).await;
     let cluster = env.wait_running("sample", 1).await.unwrap();

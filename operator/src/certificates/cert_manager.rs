@@ -63,7 +63,8 @@ fn certificate(cluster: &EtcdCluster, which: CertKind, issuer: &IssuerRef) -> Dy
     object
 }
 
-/// Applies the desired Certificates and deletes obsolete ones. Returns false if the Certificate API is unavailable.
+/// Applies the desired Certificates and deletes obsolete ones. Returns false if the Certificate API is unavailable,
+/// or a name is taken.
 pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool> {
     let api: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), &cluster.namespace().unwrap_or_default(), &api_resource());
@@ -79,7 +80,12 @@ pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool>
         Err(error) => return Err(error),
     };
     for object in &wanted {
-        api.patch(&object.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await?;
+        let name = object.name_any();
+        // `not_issued_reason` reports another's Certificate of this name.
+        if existing.iter().all(|found| found.name_any() != name) && api.get_opt(&name).await?.is_some() {
+            return Ok(false);
+        }
+        api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await?;
     }
     let is_ours = |found: &DynamicObject| is_owned_by(found, cluster.metadata.uid.as_deref());
     let is_desired = |found: &DynamicObject| wanted.iter().any(|object| object.name_any() == found.name_any());
@@ -109,6 +115,12 @@ pub async fn not_issued_reason(client: &Client, cluster: &EtcdCluster, which: Ce
         }
         Err(error) => return Err(error),
     };
+    if found.labels().get(label::CLUSTER) != cluster.metadata.name.as_ref() {
+        return Ok(format!(
+            "Certificate {name} exists, but this EtcdCluster didn't create it and needs that name; choose another name \
+             for one of them"
+        ));
+    }
     let conditions = found.data["status"]["conditions"].as_array();
     let ready = conditions.and_then(|conditions| conditions.iter().find(|condition| condition["type"] == "Ready"));
     let message = ready.and_then(|ready| ready["message"].as_str()).unwrap_or("its issuer has reported nothing yet");
