@@ -69,11 +69,16 @@ impl Raft {
         }
     }
 
-    /// Returns the other members that respond to this leader, with their progress.
-    pub fn active_followers(&self) -> impl Iterator<Item = (u64, &Progress)> {
+    /// Returns the other members with their progress, if this one leads.
+    pub fn followers(&self) -> impl Iterator<Item = (u64, &Progress)> {
         let progress = if let Role::Leader(leader) = &self.role { Some(&leader.progress) } else { None };
         let all = progress.into_iter().flatten().map(|(id, progress)| (*id, progress));
-        all.filter(|(id, progress)| *id != self.settings.id && progress.idle_ticks < self.settings.election_ticks)
+        all.filter(|(id, _)| *id != self.settings.id)
+    }
+
+    /// Returns the followers that respond.
+    pub fn active_followers(&self) -> impl Iterator<Item = (u64, &Progress)> {
+        self.followers().filter(|(_, progress)| progress.idle_ticks < self.settings.election_ticks)
     }
 
     pub fn on_unreachable(&mut self, id: u64) {

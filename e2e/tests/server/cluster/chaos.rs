@@ -177,6 +177,12 @@ async fn isolated_member_of_mixed_cluster_rejoins_although_certificates_have_exp
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn follower_of_mixed_cluster_needs_no_snapshot_after_short_partition() {
+    assert_served("unfinalized frequent-snapshots expired-certificates partial-partition").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn nearly_full_disks_cause_no_repeated_elections_in_mixed_cluster() {
     let report = checked("unfinalized nearly-full-disks").await;
     assert!(report.stages.values().all(|stage| stage.elections <= 3), "{report}");

@@ -12,6 +12,9 @@ use super::{Command, Driver, Error, Exit, Storage};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::Event;
 
+/// etcd queues this many appends in the stream of a silent follower, whatever it purges meanwhile.
+const MAX_STREAM_LAG: u64 = 512;
+
 impl Driver {
     pub(super) fn on_command(&mut self, command: Command) {
         let (term, is_leader) = (self.raft.term(), self.raft.is_leader());
@@ -96,8 +99,16 @@ impl Driver {
         if excess.index > log.start().index {
             self.start_flushing(log.applied() - excess.index);
         } else if is_due && !is_log_needed {
-            self.start_flushing(options.catchup_entries);
+            self.start_flushing(options.catchup_entries.max(self.lag_of_connected_followers()));
         }
+    }
+
+    /// A follower that returns from a short partition must not need a snapshot. That takes a new connection, which an
+    /// expired certificate prevents.
+    fn lag_of_connected_followers(&self) -> u64 {
+        let connected = self.raft.followers().filter(|(id, _)| self.transport.has_stream(*id));
+        let lags = connected.map(|(_, progress)| self.raft.log().applied().saturating_sub(progress.matched));
+        lags.filter(|lag| *lag <= MAX_STREAM_LAG).max().unwrap_or_default()
     }
 
     /// As in etcd 3.5, that is the leader's job.

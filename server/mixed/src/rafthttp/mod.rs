@@ -151,6 +151,10 @@ impl Transport {
         self.peer(id).is_ok_and(|peer| peer.is_unreachable())
     }
 
+    pub fn has_stream(&self, id: u64) -> bool {
+        self.peer(id).is_ok_and(|peer| peer.has_stream())
+    }
+
     /// Tells the peers whether this member's disk is full.
     pub fn set_disk_full(&self, is_full: bool) {
         self.0.local.has_full_disk.send_if_modified(|known| std::mem::replace(known, is_full) != is_full);

@@ -122,6 +122,12 @@ impl Peer {
         !state.accepts_posts && state.active_since.is_none() && state.stream_for(Kind::Prop).is_none()
     }
 
+    /// Returns whether a stream to the peer is open, even if the peer is unresponsive.
+    pub fn has_stream(&self) -> bool {
+        let state = self.state.lock();
+        state.streams.iter().chain(&state.suspect).flatten().any(|(queue, _)| queue.is_open())
+    }
+
     pub fn set_server(&self, server: Server) {
         self.state.lock().server = Some(server);
     }
