@@ -20,5 +20,7 @@ networkPolicy:
     quorate.io/client: "true"
   # Additional NetworkPolicy peers: podSelector, namespaceSelector or ipBlock.
   clients: []
+  # The same for members that this EtcdCluster doesn't manage. They also reach the peer port.
+  peers: []
   # Namespace of the operator, which must reach the members to check their health.
   operatorNamespace: quorate-system

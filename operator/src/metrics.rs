@@ -229,7 +229,9 @@ impl Metrics {
         gauges.exported.lock().insert(cluster.uid().unwrap_or_default(), labels.clone());
         let is_available = status.conditions.iter().any(|one| one.type_ == "Available" && one.status == "True");
         gauges.ready.get_or_create(&labels).set(status.ready_replicas.into());
-        gauges.wanted.get_or_create(&labels).set(cluster.spec.replicas.into());
+        // Until its cutover, a join may want fewer members than the spec.
+        let joining = status.wanted().filter(|_| cluster.is_joining()).and_then(|wanted| i32::try_from(wanted).ok());
+        gauges.wanted.get_or_create(&labels).set(joining.unwrap_or(cluster.spec.replicas).into());
         gauges.available.get_or_create(&labels).set(i64::from(is_available));
         let update = status.update.as_ref().and_then(|update| update.phase);
         gauges.update_waits.get_or_create(&labels).set(i64::from(update == Some(UpdatePhase::Waiting)));

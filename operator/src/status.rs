@@ -11,10 +11,10 @@ use crate::crd::status::{MemberStatus, Phase, RecoveryStatus, Role, Step};
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus};
 use crate::desired::name;
-use crate::observe::{ClusterView, EtcdState, Member, World, pod};
+use crate::observe::{ClusterView, Member, World, pod};
 use crate::plan::membership::{self, quorum_rules};
 use crate::plan::readiness::{self, Readiness};
-use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
+use crate::plan::recovery::{from_pvcs, join, migrate, quorum_loss, restore};
 use crate::plan::rollout::{takeover, update, version};
 use crate::plan::storage::volume;
 use crate::plan::{self, Decision};
@@ -25,10 +25,7 @@ use crate::quorum_size::quorum_size;
 pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
     let cluster = &world.cluster;
     let before = cluster.status.clone().unwrap_or_default();
-    let view = match &world.etcd {
-        EtcdState::Available(view) => Some(view),
-        EtcdState::NoMembers | EtcdState::Unavailable(_) => None,
-    };
+    let view = world.etcd.view();
     let ready = view.map_or(0, |view| world.local_voters(view).filter(|entry| view.is_ready(entry.id)).count());
     let name = cluster.name_any();
     let tls = cluster.spec.tls.client.mode;
@@ -57,6 +54,7 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
             .restore_warning()
             .or_else(|| before.restore_warning.clone().filter(|_| world.retired.is_empty())),
         migration: migrate::status(world),
+        join: join::status(world),
         leader: view.and_then(|view| view.entry(view.leader())).map(|entry| entry.name.clone()),
         version: view.and_then(oldest_version).or_else(|| before.version.clone()),
         image: Some(version::choose(world).image),
@@ -381,6 +379,7 @@ mod tests {
     use crate::crd::auth::AuthStatus;
     use crate::crd::maintenance::Auto;
     use crate::observe::Alarm;
+    use crate::observe::EtcdState;
     use crate::observe::world::AuthOutcome;
     use crate::plan::fixture::Sim;
 

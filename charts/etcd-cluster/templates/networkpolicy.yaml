@@ -15,6 +15,9 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- toYaml $members | nindent 14 }}
+        {{- with .Values.networkPolicy.peers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       ports:
         - {port: 2379, protocol: TCP}
         - {port: 2380, protocol: TCP}

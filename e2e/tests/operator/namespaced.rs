@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_e2e::kubernetes::operator_env::start_kubernetes;
 use quorate_e2e::kubernetes::{Image, Kubernetes, OperatorEnv, bucket};
 
-use crate::data::{backup, disaster, edits, migrate, pvc_deletion, takeover};
+use crate::data::{backup, disaster, edits, join, migrate, pvc_deletion, takeover};
 use crate::install::updates;
 use crate::support::namespace::Namespace;
 use crate::support::{scenario, store};
@@ -85,13 +85,13 @@ async fn backups_and_restores_survive_crashes_and_keep_users() {
 }
 
 #[tokio::test]
-async fn clusters_return_from_their_manifests_and_change_storage() {
-    let kubernetes = start_kubernetes(1, &bucket::IMAGES).await.unwrap();
+async fn clusters_are_adopted_change_storage_and_return_from_their_manifests() {
+    let kubernetes = start_kubernetes(1, &[&bucket::IMAGES[..], &[Image::UpstreamEtcd]].concat()).await.unwrap();
     store::start(&kubernetes).await;
     in_namespaces!(
         &kubernetes,
+        "adoption" => join::statefulset_is_adopted_and_changes_storage_although_operator_is_killed,
         "disaster" => disaster::same_manifests_bring_cluster_back_from_pvcs_and_from_store,
-        "storage" => edits::new_storage_class_and_size_lose_no_write_although_operator_is_killed,
         "resize" => edits::memory_is_resized_in_place_where_kubernetes_allows_it,
     )
     .await;

@@ -79,6 +79,10 @@ pub async fn ensure_all(
     for member in &world.retired {
         refusals.record(pv::reconcile(client, namespace, world, member).await)?;
     }
+    for pvc in from_pvcs::left_behind(world) {
+        let mark = json!({"annotations": {label::SUPERSEDED: "true"}});
+        refusals.record(ignore_not_found(patch_metadata(client, pvc, mark).await))?;
+    }
     refusals.record(label_voters(client, world).await)?;
     Ok(())
 }
@@ -114,7 +118,7 @@ fn desired_pdb(world: &World) -> Vec<PodDisruptionBudget> {
     };
     let remote_voters = match &world.etcd {
         EtcdState::Available(view) => voters - world.local_voters(view).count(),
-        EtcdState::NoMembers | EtcdState::Unavailable(_) if world.is_spanning() => {
+        EtcdState::NoMembers | EtcdState::Unavailable(_) if world.cluster.has_remote_members() => {
             voters.saturating_sub(world.desired_replicas())
         }
         EtcdState::NoMembers | EtcdState::Unavailable(_) => 0,
@@ -172,11 +176,13 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
         wanted.remove(label::REQUESTED_STORAGE);
     }
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
-    let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE].iter().all(is_current);
+    let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE].iter().all(is_current)
+        && !volume.annotations().contains_key(label::SUPERSEDED);
     if volume.owner_references() == owners && !volume.labels().contains_key(INSTANCE_LABEL) && is_annotated {
         return Ok(());
     }
-    let metadata = json!({"ownerReferences": owners, "annotations": wanted, "labels": {INSTANCE_LABEL: null}});
+    let mut metadata = json!({"ownerReferences": owners, "annotations": wanted, "labels": {INSTANCE_LABEL: null}});
+    metadata["annotations"][label::SUPERSEDED] = Value::Null;
     patch_metadata(client, volume, metadata).await
 }
 

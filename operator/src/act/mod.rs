@@ -19,6 +19,6 @@ pub use ensure::{describe_pod, ensure_all, sync_inherited, sync_pod_monitor};
 pub use membership::{Error, execute, leader_client};
 pub use objects::{
     Error as ObjectsError, NamespacedObject, apply, delete, dry_run_create, dry_run_expand, ensure, ignore_gone,
-    ignore_not_found, is_namespace_terminating, patch_metadata,
+    ignore_not_found, is_namespace_terminating, patch_metadata, set_finalizer,
 };
 pub use refusal::{Refusals, format_error, is_invalid, is_rejection};

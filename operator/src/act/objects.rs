@@ -85,6 +85,21 @@ pub async fn patch_metadata<K: NamespacedObject>(client: &Client, object: &K, me
     api.patch_metadata(&object.name_any(), &PatchParams::default(), &patch).await.map(drop)
 }
 
+/// Adds or removes a finalizer. Fails with a conflict if that is needed, and the object has changed since it was read.
+pub async fn set_finalizer<K: NamespacedObject>(
+    client: &Client,
+    object: &K,
+    finalizer: &str,
+    is_wanted: bool,
+) -> kube::Result<()> {
+    let present = || object.finalizers().iter().map(String::as_str);
+    if present().any(|one| one == finalizer) == is_wanted {
+        return Ok(());
+    }
+    let all = Vec::from_iter(present().filter(|one| *one != finalizer).chain(is_wanted.then_some(finalizer)));
+    patch_metadata(client, object, json!({"finalizers": all, "resourceVersion": object.resource_version()})).await
+}
+
 /// Returns whether the namespace is terminating or gone. Returns false if RBAC forbids reading namespaces.
 pub async fn is_namespace_terminating(client: &Client, namespace: &str) -> bool {
     let found = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await;

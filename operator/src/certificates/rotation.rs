@@ -288,7 +288,17 @@ pub fn client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Result<Option<Ar
         Err(_) if cluster.spec.tls.client.mode == Mode::Disabled => return Ok(None),
         Err(reason) => return Err(invalid(reason)),
     };
+    client_config(&material).map(Some).map_err(invalid)
+}
+
+/// Like [`client_tls`], for a cluster that is being deleted. Its own Secrets may be gone, unlike the user's.
+pub fn remaining_client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<Arc<ClientConfig>> {
+    let names = std::iter::once(contents::secret(cluster, CertKind::Client));
+    let mut names = names.chain(contents::source(cluster, CertKind::Client));
+    names.find_map(|name| client_config(&tls_secret::read(find(secrets, &name)?).ok()?).ok())
+}
+
+fn client_config(material: &TlsSecret) -> Result<Arc<ClientConfig>, String> {
     let CertAndKey { certificate, key } = &material.pair;
-    let config = client_tls::config(material.ca_bundle.pem().as_bytes(), certificate.as_bytes(), key.as_bytes());
-    config.map(|config| Some(Arc::new(config))).map_err(invalid)
+    client_tls::config(material.ca_bundle.pem().as_bytes(), certificate.as_bytes(), key.as_bytes()).map(Arc::new)
 }

@@ -38,6 +38,8 @@ pub const STOPPED: &str = "quorate.io/stopped-for-its-volume";
 pub const DATA_OF: &str = "quorate.io/data-of";
 /// Annotation on the retained PVC of a member that was removed from its cluster.
 pub const REMOVED: &str = "quorate.io/member-removed";
+/// Annotation on a retained PVC: a later cluster of the same name has formed without it.
+pub const SUPERSEDED: &str = "quorate.io/superseded";
 /// Finalizer on PVCs: protects the PVC of an irreplaceable member while its pod restarts.
 pub const HELD: &str = "quorate.io/held-for-its-member";
 /// Annotation on EtcdMembers: UID of the EtcdRestore whose data replaces the member.

@@ -24,6 +24,7 @@ fn default_pod_hash(image: &str) -> Option<String> {
         restart_hash: None,
         certificates_hash: None,
         has_peer_certificates: true,
+        has_external_peer: false,
         bootstrap_source: &BootstrapSource::Empty,
         worker_image: "",
         volume_bytes: None,

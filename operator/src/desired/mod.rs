@@ -65,6 +65,7 @@ mod tests {
         restart_hash: None,
         certificates_hash: None,
         has_peer_certificates: true,
+        has_external_peer: false,
         bootstrap_source: &BootstrapSource::Empty,
         worker_image: "worker:1",
         volume_bytes: None,

@@ -9,7 +9,7 @@ pub const CLIENT_PORT: i32 = 2379;
 pub const PEER_PORT: i32 = 2380;
 pub const METRICS_PORT: i32 = 2381;
 
-/// Placeholder for the member's name in the URLs of a cluster that spans several Kubernetes clusters.
+/// Placeholder for the member's name in a URL template.
 const PLACEHOLDER: &str = "$(MEMBER)";
 
 /// Returns the name of the headless Service, which gives each member a DNS name.
@@ -66,9 +66,15 @@ pub fn scheme(mode: Mode) -> &'static str {
     }
 }
 
+/// Returns the peer URL for members outside this Kubernetes cluster, if there are any.
+fn peer_url_template(cluster: &EtcdCluster) -> Option<&String> {
+    let spanning = cluster.spec.spanning().map(|spanning| &spanning.peer_url);
+    spanning.or_else(|| cluster.spec.join()?.peer_url.as_ref())
+}
+
 pub fn peer_url(cluster: &EtcdCluster, member: &str, mode: Mode) -> String {
-    if let Some(spanning) = cluster.spec.spanning() {
-        return spanning.peer_url.replace(PLACEHOLDER, member);
+    if let Some(template) = peer_url_template(cluster) {
+        return template.replace(PLACEHOLDER, member);
     }
     let namespace = cluster.namespace().unwrap_or_default();
     let host = host_of(member, &cluster.name_any(), &namespace);
@@ -79,9 +85,15 @@ pub fn is_tls(url: &str) -> bool {
     url.starts_with("https://")
 }
 
+/// Returns whether a peer URL has TLS, and another host than a pod's DNS name.
+pub fn is_external_tls(peer_url: &str) -> bool {
+    is_tls(peer_url) && !peer_url.ends_with(&format!(".svc:{PEER_PORT}"))
+}
+
 pub fn client_url(cluster: &EtcdCluster, member: &EtcdMember) -> String {
-    if let Some(spanning) = cluster.spec.spanning() {
-        return spanning.client_url.replace(PLACEHOLDER, &member.name_any());
+    let spanning = cluster.spec.spanning().map(|spanning| &spanning.client_url);
+    if let Some(template) = spanning.or_else(|| cluster.spec.join()?.client_url.as_ref()) {
+        return template.replace(PLACEHOLDER, &member.name_any());
     }
     format!("{}://{}:{CLIENT_PORT}", scheme(cluster.spec.tls.client.mode), host(member))
 }

@@ -49,6 +49,8 @@ pub struct PodParams<'a> {
     pub certificates_hash: Option<&'a str>,
     /// Whether to mount the peer certificate.
     pub has_peer_certificates: bool,
+    /// Whether a member has a peer URL with TLS outside this Kubernetes cluster.
+    pub has_external_peer: bool,
     /// Data that the first member starts from.
     pub bootstrap_source: &'a BootstrapSource,
     /// Image of the init container that fetches `bootstrap_source`.
@@ -207,10 +209,11 @@ pub fn forces_new_cluster(pod: &Pod) -> bool {
     containers.flat_map(|container| container.env.iter().flatten()).any(|variable| variable.name == FORCE_NEW_CLUSTER)
 }
 
-fn environment(cluster: &EtcdCluster) -> Vec<EnvVar> {
+fn environment(cluster: &EtcdCluster, params: &PodParams<'_>) -> Vec<EnvVar> {
     // NAT between Kubernetes clusters defeats the check of a peer's address against its SANs, so peers are
     // authenticated by the CA alone. etcd has this flag since 3.6; earlier versions ignore the variable.
-    let skip_san = cluster.spec.spanning().is_some().then(|| variable(SKIP_SAN_VERIFICATION, "true".to_owned()));
+    let has_nat = cluster.spec.spanning().is_some() || params.has_external_peer;
+    let skip_san = has_nat.then(|| variable(SKIP_SAN_VERIFICATION, "true".to_owned()));
     skip_san.into_iter().chain(cluster.spec.etcd.extra_env.iter().cloned()).collect()
 }
 
@@ -265,7 +268,7 @@ fn container(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>)
         image_pull_policy: cluster.spec.image.pull_policy.map(|policy| format!("{policy:?}")),
         command: Some(vec!["/usr/local/bin/etcd".to_owned()]),
         args: Some(flags::for_member(cluster, member, &data_dir(), params)),
-        env: Some(environment(cluster)).filter(|variables| !variables.is_empty()),
+        env: Some(environment(cluster, params)).filter(|variables| !variables.is_empty()),
         ports: Some(vec![
             port("client", name::CLIENT_PORT),
             port("peer", name::PEER_PORT),

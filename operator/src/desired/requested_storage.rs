@@ -20,15 +20,27 @@ pub fn annotation(storage: &Storage) -> String {
 /// Returns whether the spec was edited to a class or size that this PVC can't get.
 pub fn needs_new_pvc(storage: &Storage, pvc: &PersistentVolumeClaim) -> bool {
     let matched = pvc.annotations().get(label::REQUESTED_STORAGE).and_then(|text| serde_json::from_str(text).ok());
-    let (Some::<(Option<String>, Quantity)>((class, size)), Some(spec)) = (matched, &pvc.spec) else { return false };
-    let is_other_class = class != storage.storage_class_name && spec.storage_class_name != storage.storage_class_name;
+    let Some::<(Option<String>, Quantity)>((class, size)) = matched else { return false };
+    class != storage.storage_class_name && class_of(pvc) != storage.storage_class_name.as_ref()
+        || is_too_large(storage, pvc) && quantity::bytes(&size) > quantity::bytes(&storage.size)
+}
 
-    let request = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()?.get("storage"));
+/// Returns whether the PVC stays although it has another class than the spec names, or is too large.
+pub fn is_kept(storage: &Storage, pvc: &PersistentVolumeClaim) -> bool {
+    let is_other_class = storage.storage_class_name.as_ref().is_some_and(|class| Some(class) != class_of(pvc));
+    (is_other_class || is_too_large(storage, pvc)) && !needs_new_pvc(storage, pvc)
+}
+
+fn class_of(pvc: &PersistentVolumeClaim) -> Option<&String> {
+    pvc.spec.as_ref()?.storage_class_name.as_ref()
+}
+
+fn is_too_large(storage: &Storage, pvc: &PersistentVolumeClaim) -> bool {
+    let request = pvc.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
     let capacity = pvc.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage"));
     let limit = quantity::bytes(storage.max_size.as_ref().unwrap_or(&storage.size));
     // After a failed expansion, only the request is too large.
-    let is_too_large = request.into_iter().chain(capacity).all(|size| quantity::bytes(size) > limit);
-    is_other_class || is_too_large && quantity::bytes(&size) > quantity::bytes(&storage.size)
+    request.is_some() && request.into_iter().chain(capacity).all(|size| quantity::bytes(size) > limit)
 }
 
 #[cfg(test)]

@@ -112,12 +112,15 @@ fn exposed(
 ///
 /// `minAvailable` is an integer, because Kubernetes would recompute a percentage whenever the resource is scaled.
 pub fn pdb(cluster: &EtcdCluster, voting: usize, remote_voters: usize, must_all_run: bool) -> PodDisruptionBudget {
-    let own = voting.max(usize::try_from(cluster.spec.replicas).unwrap_or_default());
+    let replicas = if cluster.is_joining() { 1 } else { usize::try_from(cluster.spec.replicas).unwrap_or_default() };
+    let own = voting.max(replicas);
     let all = own + remote_voters;
     let (spare, unhealthy) = if must_all_run {
         (0, Eviction::IfHealthyBudget)
     } else {
-        (all - quorum_size(all), cluster.spec.disruption.unhealthy_pod_eviction_policy)
+        // The old members of a join have a quorum alone, but the client Service needs a new one.
+        let max = if cluster.is_joining() { 1 } else { all };
+        ((all - quorum_size(all)).min(max), cluster.spec.disruption.unhealthy_pod_eviction_policy)
     };
     let min_available = i32::try_from(own.saturating_sub(spare)).unwrap_or(i32::MAX);
     PodDisruptionBudget {

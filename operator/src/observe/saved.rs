@@ -95,7 +95,7 @@ impl Durable for EtcdCluster {
     fn is_durable(field: &str, _: bool) -> bool {
         let identity =
             ["clusterId", "voters", "replicasBeforeHibernation", "version", "image", "volumeSize", "clientSecret"];
-        let history = ["maintenance", "update", "recovery", "restored", "migration", "auth"];
+        let history = ["maintenance", "update", "recovery", "restored", "migration", "join", "auth"];
         identity.contains(&field) || history.contains(&field)
     }
 }

@@ -117,14 +117,22 @@ impl World {
     /// Returns the desired number of members, normally `spec.replicas`.
     ///
     /// If that is 0 while a running member's PVC is marked for deletion, returns the previous number instead. Stopping
-    /// that member's pod would let Kubernetes delete the PVC and its data.
+    /// that member's pod would let Kubernetes delete the PVC and its data. Hibernation waits for a join too.
     pub fn desired_replicas(&self) -> usize {
-        match usize::try_from(self.cluster.spec.replicas).unwrap_or_default() {
-            0 if self.members.iter().any(Member::would_lose_data) => {
+        let wanted = match usize::try_from(self.cluster.spec.replicas).unwrap_or_default() {
+            0 if self.members.iter().any(Member::would_lose_data) || self.cluster.is_joining() => {
                 self.cluster.status.as_ref().and_then(EtcdClusterStatus::wanted).unwrap_or(1)
             }
             wanted => wanted,
-        }
+        };
+        wanted.min(self.max_replicas_before_cut_over().unwrap_or(wanted))
+    }
+
+    /// The old members of a join stay a majority, so that they serve whatever happens to the new ones. A single old
+    /// member can't, because clients need a new voter to move to.
+    fn max_replicas_before_cut_over(&self) -> Option<usize> {
+        let view = self.etcd.view().filter(|_| self.cluster.is_joining() && !self.cluster.spec.cut_over)?;
+        view.voters().filter(|entry| !self.is_local(entry)).count().checked_sub(1).filter(|max| *max > 0)
     }
 
     /// Returns the id that the cluster reported when it formed.
@@ -140,9 +148,9 @@ impl World {
     }
 
     /// Returns whether this EtcdCluster manages the member. Always true unless the cluster spans several Kubernetes
-    /// clusters.
+    /// clusters, or a join is in progress.
     pub fn is_local(&self, entry: &MemberEntry) -> bool {
-        !self.is_spanning() || self.member_of(entry).is_some()
+        !self.cluster.has_remote_members() || self.member_of(entry).is_some()
     }
 
     /// Returns the voters that this EtcdCluster manages.

@@ -131,7 +131,13 @@ fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser) -> Option
 }
 
 fn skips_peer_names(cluster: &EtcdCluster) -> bool {
-    cluster.spec.etcd.extra_args.iter().any(|flag| flag.contains("peer-skip-client-san") && !flag.ends_with("=false"))
+    cluster.spec.join().and_then(|join| join.peer_url.as_deref()).is_some_and(desired::name::is_external_tls)
+        || cluster
+            .spec
+            .etcd
+            .extra_args
+            .iter()
+            .any(|flag| flag.contains("peer-skip-client-san") && !flag.ends_with("=false"))
         || cluster.spec.etcd.extra_env.iter().any(|variable| variable.name.contains("PEER_SKIP_CLIENT_SAN"))
 }
 

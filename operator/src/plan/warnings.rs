@@ -6,6 +6,7 @@ use kube::ResourceExt;
 use super::step::{Decision, Step};
 use crate::crd::condition;
 use crate::crd::v1alpha1::EtcdClusterStatus;
+use crate::desired::requested_storage;
 use crate::observe::World;
 
 /// Returns an event reason and a message for each newly detected warning.
@@ -17,6 +18,7 @@ pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
     };
     if !cluster.status.as_ref().is_some_and(is_observed) {
         found.extend(millibytes(&cluster.spec.resources).map(|note| ("SuspiciousQuantity", note)));
+        found.extend(kept_pvcs(world).map(|note| ("StorageKept", note)));
     }
     let is_bootstrapping = world.members.is_empty()
         && cluster.formed_id().is_none()
@@ -35,6 +37,16 @@ pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
         found.push(("PointInTime", warning));
     }
     found
+}
+
+/// Returns a warning if PVCs differ from `spec.storage`, and no edit is known to have caused that.
+fn kept_pvcs(world: &World) -> Option<String> {
+    let pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
+    let kept = pvcs.filter(|pvc| requested_storage::is_kept(&world.cluster.spec.storage, pvc));
+    let names = kept.map(ResourceExt::name_any).collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("the PVCs {names} have another class or a larger size than spec.storage; delete one to have its member replaced")
+    })
 }
 
 /// Returns a warning if an amount of memory has the suffix `m`, which means a thousandth of a byte.
@@ -63,5 +75,14 @@ mod tests {
         world.cluster.spec.resources =
             serde_json::from_value(json!({"limits": {"memory": "512m", "cpu": "500m"}})).unwrap();
         assert_eq!(reasons(&world), ["SuspiciousQuantity", "KeptVolumes"]);
+    }
+
+    #[test]
+    fn storage_edit_that_replaces_no_member_causes_warning() {
+        let mut world = Sim::converged(1).world();
+        world.cluster.spec.storage.storage_class_name = Some("fast".to_owned());
+        assert_eq!(kept_pvcs(&world), None);
+        world.members[0].pvc.as_mut().unwrap().annotations_mut().clear();
+        assert!(kept_pvcs(&world).unwrap().contains(&world.members[0].name()));
     }
 }

@@ -133,6 +133,10 @@ async fn sync(
         false => None,
     };
     let EtcdState::Available(view) = &world.etcd else { return Ok(None) };
+    if cluster.is_joining() {
+        let message = "users and roles stay as they are until the old members are removed".to_owned();
+        return Ok(Some(AuthOutcome::new(known, Reason::AuthPending, message)));
+    }
     // Restored data has old passwords, which must not stay valid until the next periodic check.
     let is_due = context.auth.is_due(cluster, users) || known.cluster_id != Some(format!("{:x}", view.cluster_id));
     // A restore puts the current root password into its data, so the password must not change in the meantime.

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
-use kube::api::{Api, DeleteParams, Patch, PatchParams};
+use kube::api::{Api, DeleteParams};
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
-use serde_json::json;
 
 use super::job::{TrackedJob, track};
 use super::saved::{original_status, write_and_save};
@@ -134,21 +133,10 @@ async fn handle_pruned(backup: &EtcdBackup, backup_job: &JobOutcome, context: &C
 }
 
 async fn execute(action: BackupAction, backup: &EtcdBackup, namespace: &str, context: &Context) -> Result<(), Error> {
-    let api: Api<EtcdBackup> = Api::namespaced(context.client.clone(), namespace);
-    let finalizers = |wanted: Vec<String>| {
-        let version = backup.metadata.resource_version.clone();
-        Patch::Merge(json!({"metadata": {"finalizers": wanted, "resourceVersion": version}}))
-    };
-    let others = || backup.finalizers().iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
     match action {
         BackupAction::Nothing => {}
-        BackupAction::AddFinalizer => {
-            let all = others().chain([FINALIZER.to_owned()]).collect();
-            api.patch(&backup.name_any(), &PatchParams::default(), &finalizers(all)).await?;
-        }
-        BackupAction::RemoveFinalizer => {
-            api.patch(&backup.name_any(), &PatchParams::default(), &finalizers(others().collect())).await?;
-        }
+        BackupAction::AddFinalizer => act::set_finalizer(&context.client, backup, FINALIZER, true).await?,
+        BackupAction::RemoveFinalizer => act::set_finalizer(&context.client, backup, FINALIZER, false).await?,
         BackupAction::DeleteData => {
             let deletion = context.platform.apply(job::delete(backup, &context.worker_image));
             act::ensure(&context.client, namespace, &deletion).await?;
@@ -233,7 +221,7 @@ async fn publish_event(backup: &EtcdBackup, phase: Option<Phase>, message: &str,
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::reconcile::fixture;

@@ -11,8 +11,8 @@ use rand::seq::IndexedRandom;
 use serde_json::json;
 
 use super::{
-    Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, migration,
-    policy, refetch, saved, user, write_cluster_status,
+    Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, join,
+    migration, policy, refetch, saved, user, write_cluster_status,
 };
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, cert_manager, rotation};
@@ -22,11 +22,11 @@ use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore};
 use crate::desired::name;
 use crate::kubernetes::is_owned_by;
 use crate::observe::kubernetes::ClusterObjects;
+use crate::observe::members::Probed;
 use crate::observe::members::login::RootPasswords;
-use crate::observe::members::probe;
 use crate::observe::members::probe::Connections;
 use crate::observe::saved::{SavedState, new_branch};
-use crate::observe::{self, ActiveRestore, EtcdState, Member, World, decode, source, world};
+use crate::observe::{self, ActiveRestore, Member, World, decode, source};
 use crate::plan::membership::pods;
 use crate::plan::recovery::from_pvcs;
 use crate::plan::storage::offline_expansion;
@@ -53,18 +53,9 @@ struct Observation {
 pub async fn reconcile(cluster: Arc<EtcdCluster>, context: Arc<Context>) -> Result<Action, Error> {
     let started = Instant::now();
     let uid = cluster.uid().unwrap_or_default();
-    if cluster.metadata.deletion_timestamp.is_some() {
-        // Kubernetes garbage-collects the cluster's objects, except for retained PVCs.
-        return Ok(Action::await_change());
-    }
-    let (is_observed, result) = match adopt::run(&cluster, &context).await {
-        Ok(None) => match observe_and_plan(&cluster, &context).await {
-            Ok(None) => return Ok(Action::await_change()),
-            Ok(Some(observation)) => (true, execute(observation, &context).await),
-            Err(error) => (false, Err(error)),
-        },
-        Ok(Some(delay)) => (false, Ok(Action::requeue(delay))),
-        Err(error) => (false, Err(error.into())),
+    let (is_observed, result) = match cluster.metadata.deletion_timestamp {
+        Some(_) => (true, join::leave(&cluster, &context).await),
+        None => reconcile_live(&cluster, &context).await,
     };
     context.metrics.record_reconcile(result.is_ok(), started.elapsed());
     match &result {
@@ -72,6 +63,19 @@ pub async fn reconcile(cluster: Arc<EtcdCluster>, context: Arc<Context>) -> Resu
         Err(error) => report_error(&cluster, &context, error, is_observed).await,
     }
     result
+}
+
+/// Also returns whether the cluster could be observed.
+async fn reconcile_live(cluster: &EtcdCluster, context: &Context) -> (bool, Result<Action, Error>) {
+    match adopt::run(cluster, context).await {
+        Ok(None) => match observe_and_plan(cluster, context).await {
+            Ok(None) => (true, Ok(Action::await_change())),
+            Ok(Some(observation)) => (true, execute(observation, context).await),
+            Err(error) => (false, Err(error)),
+        },
+        Ok(Some(delay)) => (false, Ok(Action::requeue(delay))),
+        Err(error) => (false, Err(error.into())),
+    }
 }
 
 /// Observes the cluster and decides what to do. Returns `None` if the cluster was deleted.
@@ -91,6 +95,7 @@ async fn execute(
     Observation { mut world, connections, passwords, decision }: Observation,
     context: &Context,
 ) -> Result<Action, Error> {
+    join::sync_finalizer(&world, context).await?;
     let users = user::admit(&world, context).await?;
     world.auth = auth::reconcile(&world, &users, &connections, &passwords, context).await?;
     let namespace = world.cluster.namespace().unwrap_or_default();
@@ -148,11 +153,7 @@ async fn execute_step(
     if let Some(member) = plan::storage::pv::to_release_before(world, step) {
         act::pv::release(&context.client, member).await?;
     }
-    let view = match &world.etcd {
-        EtcdState::Available(view) => Some(view),
-        EtcdState::NoMembers | EtcdState::Unavailable(_) => None,
-    };
-    let result = act::execute(step, namespace, &context.client, view, connections).await;
+    let result = act::execute(step, namespace, &context.client, world.etcd.view(), connections).await;
     context.metrics.record_step(step.kind(), result.is_ok());
     result?;
     Ok(Action::requeue(STEP_DELAY))
@@ -293,16 +294,8 @@ async fn observe(
     };
     let tls = rotation::client_tls(cluster, &secrets)?;
     context.secrets.store(cluster, secrets);
-    let passwords = RootPasswords::read(&context.client, cluster, &targets).await?;
-    let (mut etcd, connections) = probe::probe_cluster(&targets, tls.clone(), &passwords).await;
-    observe::members::takeover::probe(cluster, &mut etcd, &connections).await;
-    if let EtcdState::Available(view) = &mut etcd {
-        view.terminating = world::terminating_ids(&members, &view.entries);
-    }
-    if let (EtcdState::Available(view), true) = (&mut etcd, cluster.spec.spanning().is_some()) {
-        let own: Vec<u64> = members.iter().filter_map(Member::id).collect();
-        probe::probe_remote_members(view, &own, tls, connections.login.token()).await;
-    }
+    let Probed { etcd, connections, passwords } =
+        observe::members::observe(&context.client, cluster, &members, tls).await?;
     let mut world = World {
         cluster: cluster.clone(),
         new_member_name: new_member_name(cluster, members.iter().chain(&retired)),
@@ -367,7 +360,7 @@ fn is_converged(Observation { world, decision, .. }: &Observation) -> bool {
 fn new_member_name<'a>(cluster: &EtcdCluster, members: impl Iterator<Item = &'a Member> + Clone) -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let cluster_name = cluster.name_any();
-    if members.clone().next().is_none() {
+    if members.clone().next().is_none() && !cluster.is_joining() {
         return name::bootstrap_member(&cluster_name, &cluster.uid().unwrap_or_default());
     }
     let mut random = rand::rng();

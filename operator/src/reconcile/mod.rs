@@ -9,6 +9,7 @@ pub mod cluster;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod job;
+mod join;
 mod migration;
 mod policy;
 pub mod restore_request;

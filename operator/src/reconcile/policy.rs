@@ -95,7 +95,8 @@ fn declared(cluster: &EtcdCluster, users: &Users) -> Option<(Rules, ManagedRules
 /// Returns a connection if rules may change now. Steps go first, and a quota must not refuse a migration's writes.
 fn idle_client<'a>(world: &World, decision: &Decision, connections: &'a Connections) -> Option<&'a Client> {
     let EtcdState::Available(view) = &world.etcd else { return None };
-    let is_busy = decision.step.is_some() || world.restore.is_some() || migrate::is_in_progress(&world.cluster);
+    let is_moving = migrate::is_in_progress(&world.cluster) || world.cluster.is_joining();
+    let is_busy = decision.step.is_some() || world.restore.is_some() || is_moving;
     act::leader_client(Some(view), connections).ok().filter(|_| !is_busy && !world.cluster.spec.paused)
 }
 

@@ -233,7 +233,7 @@ spec:
                       clusterId:
                         description: |-
                           ID of the cluster to restore, in hexadecimal. Needed only if the status reports that the store is ambiguous.
-                          Remove it afterwards, because the restored cluster has a new ID.
+                          If a later cluster in the store has succeeded it, that one is restored.
                         maxLength: 16
                         nullable: true
                         pattern: ^[0-9a-f]{1,16}$
@@ -597,6 +597,40 @@ spec:
                         type: object
                     required:
                     - store
+                    type: object
+                  join:
+                    description: |-
+                      Adopts a running cluster while it serves writes: the members join it, and the old members are removed when
+                      `cutOver` is set.
+                    nullable: true
+                    properties:
+                      clientUrl:
+                        description: The same for the advertised client URL.
+                        maxLength: 255
+                        nullable: true
+                        pattern: ^https?://.*\$\(MEMBER\).*:[0-9]{1,5}$
+                        type: string
+                      endpoints:
+                        description: |-
+                          Client URLs of the old members, such as `http://etcd-0.etcd-headless.default.svc:2379`. Members that aren't
+                          listed are reached at the URLs that they advertise.
+                        items:
+                          maxLength: 255
+                          pattern: ^https?://[^/]+:[0-9]{1,5}/?$
+                          type: string
+                        maxItems: 16
+                        minItems: 1
+                        type: array
+                      peerUrl:
+                        description: |-
+                          Template of the new members' peer URL, if the old members can't reach pods by their DNS names. `$(MEMBER)`
+                          expands to the member's name. It applies until `bootstrap` is removed.
+                        maxLength: 255
+                        nullable: true
+                        pattern: ^https?://.*\$\(MEMBER\).*:[0-9]{1,5}$
+                        type: string
+                    required:
+                    - endpoints
                     type: object
                   migrate:
                     description: |-
@@ -1368,13 +1402,14 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: 'bootstrap: give one of spanning, restore, migrate, volumes and auto'
-                  rule: '[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes), has(self.auto)].filter(given, given).size() == 1'
+                - message: 'bootstrap: give one of spanning, restore, migrate, volumes, auto and join'
+                  rule: '[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes), has(self.auto), has(self.join)].filter(given, given).size() == 1'
               cutOver:
                 default: false
                 description: |-
-                  Completes a migration started by `bootstrap.migrate`. Set it to true after all clients have stopped writing to
-                  the source etcd; this cluster takes over once it has caught up. It can't be unset.
+                  Completes `bootstrap.migrate` or `bootstrap.join`, and can't be unset. In a migration, set it after all clients
+                  have stopped writing to the source etcd; this cluster takes over once it has caught up. In a join, set it after
+                  all clients use the new members; the old ones are then removed.
                 type: boolean
               disruption:
                 default:
@@ -5203,13 +5238,15 @@ spec:
             - message: storage.medium can't be changed
               rule: self.storage.medium == oldSelf.storage.medium
             - message: 'cutOver can''t be unset: clients may have written'
-              rule: '!oldSelf.cutOver || self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate)'
-            - message: 'cutOver needs bootstrap.migrate: there is nothing to take over from'
-              rule: '!self.cutOver || (has(self.bootstrap) && has(self.bootstrap.migrate))'
+              rule: '!oldSelf.cutOver || self.cutOver || !has(self.bootstrap) || !(has(self.bootstrap.migrate) || has(self.bootstrap.join))'
+            - message: 'cutOver needs bootstrap.migrate or bootstrap.join: there is nothing to take over from'
+              rule: '!self.cutOver || (has(self.bootstrap) && (has(self.bootstrap.migrate) || has(self.bootstrap.join)))'
             - message: 'etcd.autoCompaction has to wait until cutOver is set: what was compacted here can''t be compared with the source etcd'
               rule: self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)
             - message: replicas can't be 0 during a migration
               rule: '!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver'
+            - message: 'replicas can''t be 0 during a join: to abort it, delete the EtcdCluster'
+              rule: '!has(self.bootstrap) || !has(self.bootstrap.join) || self.replicas > 0 || self.cutOver'
             - message: 'auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext, or else auth.rootSecret: name a Secret with the password of root if passwords may be sent in plain text'
               rule: '!self.auth.enabled || has(self.auth.rootSecret) || (self.tls.client.mode != ''Disabled'' && !self.tls.client.allowPlaintext)'
             - message: bootstrap.volumes needs storage.medium Disk
@@ -5354,6 +5391,26 @@ spec:
                 description: 'Image for new members: the one in the spec, or the previous one if the version change was rejected.'
                 nullable: true
                 type: string
+              join:
+                description: Progress of `bootstrap.join`.
+                nullable: true
+                properties:
+                  oldMembers:
+                    description: Names of the members that this EtcdCluster doesn't manage.
+                    items:
+                      type: string
+                    type: array
+                  phase:
+                    description: Phase of the adoption.
+                    enum:
+                    - Joining
+                    - Joined
+                    - CuttingOver
+                    - Done
+                    type: string
+                required:
+                - phase
+                type: object
               leader:
                 description: Name of the leader.
                 nullable: true
@@ -5686,8 +5743,8 @@ spec:
           message: storage.size may shrink below status.volumeSize only in a running cluster with PVCs, to at least four times status.databaseSize and twice status.maintenance.quotaBackendBytes
           rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0) || (self.spec.storage.medium == 'Disk' && has(self.status) && has(self.status.databaseSize) && quantity(self.spec.storage.size).asApproximateFloat() >= 4.0 * quantity(self.status.databaseSize.replace('<', '')).asApproximateFloat() && (!has(self.status.maintenance) || !has(self.status.maintenance.quotaBackendBytes) || quantity(self.spec.storage.size).asApproximateFloat() >= 2.0 * double(self.status.maintenance.quotaBackendBytes)))
         - fieldPath: .spec.bootstrap
-          message: bootstrap can't be changed, except within auto. Once the cluster has formed and any migration is done, it can be removed or become auto, unless it is spanning
-          rule: (has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap) && (!has(self.spec.bootstrap) || self.spec.bootstrap == oldSelf.spec.bootstrap)) || (has(self.spec.bootstrap) && has(self.spec.bootstrap.auto) && has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.auto)) || (has(oldSelf.status) && has(oldSelf.status.clusterId) && (!has(self.spec.bootstrap) || has(self.spec.bootstrap.auto)) && (!has(oldSelf.spec.bootstrap) || (!has(oldSelf.spec.bootstrap.spanning) && (!has(oldSelf.spec.bootstrap.migrate) || (has(oldSelf.status.migration) && oldSelf.status.migration.phase == 'Done')))))
+          message: bootstrap can't be changed, except within auto. Once the cluster has formed and any migration or join is done, it can be removed or become auto, unless it is spanning
+          rule: (has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap) && (!has(self.spec.bootstrap) || self.spec.bootstrap == oldSelf.spec.bootstrap)) || (has(self.spec.bootstrap) && has(self.spec.bootstrap.auto) && has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.auto)) || (has(oldSelf.status) && has(oldSelf.status.clusterId) && (!has(self.spec.bootstrap) || has(self.spec.bootstrap.auto)) && (!has(oldSelf.spec.bootstrap) || (!has(oldSelf.spec.bootstrap.spanning) && (!has(oldSelf.spec.bootstrap.migrate) || (has(oldSelf.status.migration) && oldSelf.status.migration.phase == 'Done')) && (!has(oldSelf.spec.bootstrap.join) || (has(oldSelf.status.join) && oldSelf.status.join.phase == 'Done')))))
         - fieldPath: .spec.takeover
           message: 'takeover.finalize can''t be unset: the takeover is finalized, and the members can''t return to etcd'
           rule: '!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || (oldSelf.spec.replicas == 1 && !(has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.spanning))) || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == ''Takeover'' && c.reason == ''Finalized'')'

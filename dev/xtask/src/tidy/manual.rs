@@ -15,6 +15,7 @@ const STABLE: &[&str] = &[
     "docs/operate/etcd-chart.md",
     "docs/operate/recovery.md",
     "docs/operator/README.md",
+    "docs/operator/adoption.md#tls-and-authentication",
     "docs/operator/backups.md",
     "docs/operator/backups.md#a-backup-failed",
     "docs/operator/conditions.md#reasons",

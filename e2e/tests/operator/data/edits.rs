@@ -3,38 +3,32 @@
 use quorate_e2e::kubernetes::OperatorEnv;
 use serde_json::{Value, json};
 
+use crate::support::kills::kill_at_each_step;
 use crate::support::namespace::{Namespace, items, text};
-use crate::support::writer::Writer;
 
-pub async fn new_storage_class_and_size_lose_no_write_although_operator_is_killed(env: &mut OperatorEnv) {
-    let storage = json!({"size": "1Gi", "storageClassName": "local", "reclaim": {"onReplace": "Delete"}});
-    Namespace::of(env).cluster("sample", json!({"replicas": 3, "storage": storage})).await;
-    let writer = Writer::start(env).await;
+pub fn first_storage() -> Value {
+    json!({"size": "1Gi", "storageClassName": "local", "reclaim": {"onReplace": "Delete"}})
+}
+
+/// Moves the three members of the cluster `sample` from [`first_storage`] to another.
+pub async fn change_storage_class_and_size(env: &mut OperatorEnv) {
     let storage = json!({"size": "900Mi", "storageClassName": "local-second"});
     env.patch_spec("sample", json!({"storage": storage, "inheritedMetadata": {"labels": {"team": "a"}}}))
         .await
         .unwrap();
-    // Each step has its own message.
-    let mut message = Value::Null;
-    loop {
-        let mut cluster = env.until("sample", "the next step", |status| status["message"] != message).await.unwrap();
-        if cluster["status"]["phase"] == "Running" {
-            break;
-        }
-        message = cluster["status"]["message"].take();
-        env.kill().await.unwrap();
-        env.launch().unwrap();
-    }
+    kill_at_each_step(env).await;
     let is_new = |pvc: &Value| {
         pvc["spec"]["storageClassName"] == "local-second"
             && pvc["spec"]["resources"]["requests"]["storage"] == "900Mi"
             && pvc["metadata"]["labels"]["team"] == "a"
     };
     let namespace = Namespace::of(env);
-    namespace.until("no old PVC", "persistentvolumeclaims", |list| items(list).iter().all(is_new)).await;
-    assert_eq!(namespace.get("secrets/sample-client-tls").await["metadata"]["labels"]["team"], "a");
+    let has_moved = |list: &Value| items(list).iter().filter(|pvc| is_new(pvc)).count() == 3;
+    let is_used = |pvc: &&Value| pvc["metadata"]["annotations"]["quorate.io/data-of"].is_string();
+    let pvcs = namespace.until("the new PVCs", "persistentvolumeclaims", has_moved).await;
+    assert!(items(&pvcs).iter().filter(is_used).all(is_new), "{pvcs:#}");
+    assert_eq!(namespace.get("secrets/sample-peer-tls").await["metadata"]["labels"]["team"], "a");
     env.wait_running("sample", 3).await.unwrap();
-    writer.check_history(env).await;
 }
 
 pub async fn memory_is_resized_in_place_where_kubernetes_allows_it(env: &mut OperatorEnv) {

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod backup;
 pub(crate) mod disaster;
 pub(crate) mod edits;
+pub(crate) mod join;
 pub(crate) mod migrate;
 mod overdue;
 pub(crate) mod permissions;

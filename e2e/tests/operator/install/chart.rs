@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 
 use crate::install::quickstart;
 use crate::support::etcdctl::etcdctl;
+use crate::support::namespace::{resource, single_member_spec};
 
-pub(super) fn chart(name: &str) -> String {
+pub(crate) fn chart(name: &str) -> String {
     binaries::repository().join("charts").join(name).display().to_string()
 }
 
@@ -176,6 +177,9 @@ fn cluster_chart_renders_each_value() {
     ] {
         assert_renders("etcd-cluster", &default, value, effect);
     }
+    let peers = ["networkPolicy.enabled=true", "networkPolicy.peers[0].ipBlock.cidr=192.0.2.0/24"];
+    let rendered = template("etcd-cluster", &peers).unwrap();
+    assert!(rendered.split_once("port: 2380").unwrap().0.contains("192.0.2.0/24"), "{rendered}");
     // A selector without labels would allow every pod.
     let closed = template("etcd-cluster", &["networkPolicy.enabled=true", "networkPolicy.clientLabels=null"]).unwrap();
     assert!(closed.contains("quorate-backup") && !closed.contains("quorate.io/client"), "{closed}");
@@ -404,6 +408,7 @@ async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     assert_eq!(env.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
     check_least_privilege(&env).await;
     check_user_roles(&env).await;
+    check_admin_creates_cluster_and_user(&env).await;
     env.assert_no_rbac_errors().await;
     check_uninstall_keeps_only_pvcs_and_crds(&env).await;
 
@@ -479,6 +484,23 @@ async fn check_least_privilege(env: &HelmEnv) {
         (false, ["get", "leases", "--namespace=prod"]),
     ] {
         assert_eq!(env.can_i(account, &arguments).await, can_i, "{arguments:?}");
+    }
+}
+
+async fn check_admin_creates_cluster_and_user(env: &HelmEnv) {
+    let admin = ["--namespace=prod", "--as=system:serviceaccount:prod:admin"];
+    let storage = json!({"size": "1Gi", "reclaim": {"onDelete": "Delete"}});
+    let cluster = single_member_spec(json!({"auth": {"enabled": true}, "storage": storage}));
+    let user = json!({"clusterName": "own", "prefixes": [{"prefix": "app/"}]});
+    let manifests = format!("{}\n{}", resource("EtcdCluster", "own", cluster), resource("EtcdUser", "app", user));
+    let apply = [&admin[..], &["apply", "--filename=-"]].concat();
+    env.kubernetes.kubectl_with_input(&apply, &manifests).await.unwrap().success().unwrap();
+    for command in [
+        "wait etcduser/app --for=condition=Ready --timeout=150s",
+        "get secret/app",
+        "delete etcduser/app etcdcluster/own --cascade=foreground",
+    ] {
+        env.kubectl(&Vec::from_iter(command.split(' ').chain(admin))).await;
     }
 }
 

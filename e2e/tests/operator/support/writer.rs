@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_e2e::history::{Committed, HistoryStats, Traffic, check};
+use quorate_e2e::history::{Committed, Dialer, HistoryStats, Traffic, check};
 use quorate_e2e::kubernetes::operator_env::AbortOnDrop;
 use quorate_e2e::kubernetes::{NetnsRuntime, OperatorEnv};
 
@@ -15,15 +15,19 @@ pub struct Writer {
     netns: NetnsRuntime,
     traffic: Traffic,
     /// Task that reads the clients' certificate again when it changes.
-    _reloader: AbortOnDrop,
+    _reloader: Option<AbortOnDrop>,
 }
 
 impl Writer {
     pub async fn start(env: &OperatorEnv) -> Writer {
-        let netns = env.netns_runtime().unwrap();
         let (dial, reloader) = env.dial_with_reload("sample").await.unwrap();
+        Writer { _reloader: Some(reloader), ..Writer::start_at(env, dial) }
+    }
+
+    pub fn start_at(env: &OperatorEnv, dial: Dialer) -> Writer {
+        let netns = env.netns_runtime().unwrap();
         let traffic = netns.enter(|| Traffic::start_with_pause(dial, PREFIX, 3, 8, rand::random(), Some(THINK_TIME)));
-        Writer { netns, traffic, _reloader: reloader }
+        Writer { netns, traffic, _reloader: None }
     }
 
     pub async fn stop(self) {
@@ -32,8 +36,11 @@ impl Writer {
 
     /// Stops the clients and checks their history. Fails if an acknowledged write is missing or a response was wrong.
     pub async fn check_history(self, env: &OperatorEnv) -> HistoryStats {
+        self.check_history_at(env.dial("sample").await.unwrap()).await
+    }
+
+    pub async fn check_history_at(self, dial: Dialer) -> HistoryStats {
         let operations = self.traffic.stop().await.unwrap();
-        let dial = env.dial("sample").await.unwrap();
         let read = async move { Committed::read(&mut dial.connect(0).await.unwrap(), PREFIX).await.unwrap() };
         let committed = self.netns.run(read).await.unwrap();
         let result = check(&operations, &committed).unwrap();

@@ -31,6 +31,7 @@ pub fn schema() -> Value {
                     "enabled": {"type": "boolean"},
                     "clientLabels": {"type": ["object", "null"], "additionalProperties": {"type": "string"}},
                     "clients": {"type": "array", "items": client()},
+                    "peers": {"type": "array", "items": client()},
                     "operatorNamespace": {"type": "string", "minLength": 1},
                 },
             },

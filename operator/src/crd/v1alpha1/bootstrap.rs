@@ -4,13 +4,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Join;
 use crate::crd::bootstrap::{self, Migrate, Spanning, Volumes};
 use crate::crd::store::{Encryption, Store, Worker};
 
 /// How the cluster bootstraps. By default, one empty member starts it and the others join.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(
-    validation = Rule::new("[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes), has(self.auto)].filter(given, given).size() == 1").message("bootstrap: give one of spanning, restore, migrate, volumes and auto")
+    validation = Rule::new("[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes), has(self.auto), has(self.join)].filter(given, given).size() == 1").message("bootstrap: give one of spanning, restore, migrate, volumes, auto and join")
 )]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -37,6 +38,11 @@ pub struct Bootstrap {
     /// manifest serves on the first day and after a disaster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto: Option<AutoBootstrap>,
+
+    /// Adopts a running cluster while it serves writes: the members join it, and the old members are removed when
+    /// `cutOver` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<Join>,
 }
 
 /// The store from which a cluster returns if it has no PVCs.
@@ -52,7 +58,7 @@ pub struct AutoBootstrap {
     pub encryption: Option<Encryption>,
 
     /// ID of the cluster to restore, in hexadecimal. Needed only if the status reports that the store is ambiguous.
-    /// Remove it afterwards, because the restored cluster has a new ID.
+    /// If a later cluster in the store has succeeded it, that one is restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[0-9a-f]{1,16}$"), length(max = 16))]
     pub cluster_id: Option<String>,

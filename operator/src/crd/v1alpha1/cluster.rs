@@ -5,7 +5,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use super::{AllowedNamespace, AutoBootstrap, Bootstrap, InheritedMetadata, Lenient, Origin, PodTemplate};
+use super::{
+    AllowedNamespace, AutoBootstrap, Bootstrap, InheritedMetadata, Join, JoinPhase, JoinStatus, Lenient, Origin,
+    PodTemplate,
+};
 use crate::crd::auth::{Auth, AuthStatus};
 use crate::crd::bootstrap::{Migrate, Spanning, Volumes};
 use crate::crd::cluster::Image;
@@ -53,16 +56,17 @@ use crate::crd::tls::Tls;
     validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name may have 40 characters at most, because members' names begin with it"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("a cluster's name is used in host names: use lower-case letters, digits and hyphens, and begin with a letter"),
     validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0) || (self.spec.storage.medium == 'Disk' && has(self.status) && has(self.status.databaseSize) && quantity(self.spec.storage.size).asApproximateFloat() >= 4.0 * quantity(self.status.databaseSize.replace('<', '')).asApproximateFloat() && (!has(self.status.maintenance) || !has(self.status.maintenance.quotaBackendBytes) || quantity(self.spec.storage.size).asApproximateFloat() >= 2.0 * double(self.status.maintenance.quotaBackendBytes)))").message("storage.size may shrink below status.volumeSize only in a running cluster with PVCs, to at least four times status.databaseSize and twice status.maintenance.quotaBackendBytes").field_path(".spec.storage.size"),
-    validation = Rule::new("(has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap) && (!has(self.spec.bootstrap) || self.spec.bootstrap == oldSelf.spec.bootstrap)) || (has(self.spec.bootstrap) && has(self.spec.bootstrap.auto) && has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.auto)) || (has(oldSelf.status) && has(oldSelf.status.clusterId) && (!has(self.spec.bootstrap) || has(self.spec.bootstrap.auto)) && (!has(oldSelf.spec.bootstrap) || (!has(oldSelf.spec.bootstrap.spanning) && (!has(oldSelf.spec.bootstrap.migrate) || (has(oldSelf.status.migration) && oldSelf.status.migration.phase == 'Done')))))").message("bootstrap can't be changed, except within auto. Once the cluster has formed and any migration is done, it can be removed or become auto, unless it is spanning").field_path(".spec.bootstrap"),
+    validation = Rule::new("(has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap) && (!has(self.spec.bootstrap) || self.spec.bootstrap == oldSelf.spec.bootstrap)) || (has(self.spec.bootstrap) && has(self.spec.bootstrap.auto) && has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.auto)) || (has(oldSelf.status) && has(oldSelf.status.clusterId) && (!has(self.spec.bootstrap) || has(self.spec.bootstrap.auto)) && (!has(oldSelf.spec.bootstrap) || (!has(oldSelf.spec.bootstrap.spanning) && (!has(oldSelf.spec.bootstrap.migrate) || (has(oldSelf.status.migration) && oldSelf.status.migration.phase == 'Done')) && (!has(oldSelf.spec.bootstrap.join) || (has(oldSelf.status.join) && oldSelf.status.join.phase == 'Done')))))").message("bootstrap can't be changed, except within auto. Once the cluster has formed and any migration or join is done, it can be removed or become auto, unless it is spanning").field_path(".spec.bootstrap"),
     validation = Rule::new("!has(oldSelf.spec.takeover) || !oldSelf.spec.takeover.finalize || (oldSelf.spec.replicas == 1 && !(has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.spanning))) || (has(self.spec.takeover) && self.spec.takeover.finalize) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == 'Takeover' && c.reason == 'Finalized')").message("takeover.finalize can't be unset: the takeover is finalized, and the members can't return to etcd").field_path(".spec.takeover"),
     validation = Rule::new("!has(oldSelf.spec.takeover) || has(self.spec.takeover) || !has(oldSelf.status) || !has(oldSelf.status.conditions) || !oldSelf.status.conditions.exists(c, c.type == 'Takeover' && c.reason != 'Etcd') || (oldSelf.status.conditions.exists(c, c.type == 'Takeover' && c.reason == 'Finalized') && !(has(self.spec.image.repository) && self.spec.image.repository == oldSelf.spec.takeover.from))").message("takeover can't be removed yet, or etcd could start on Quorate's data. To go back, change only spec.image, and wait for the stage Etcd").field_path(".spec.takeover")
 )]
 #[x_kube(
     validation = Rule::new("self.storage.medium == oldSelf.storage.medium").message("storage.medium can't be changed"),
-    validation = Rule::new("!oldSelf.cutOver || self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate)").message("cutOver can't be unset: clients may have written"),
-    validation = Rule::new("!self.cutOver || (has(self.bootstrap) && has(self.bootstrap.migrate))").message("cutOver needs bootstrap.migrate: there is nothing to take over from"),
+    validation = Rule::new("!oldSelf.cutOver || self.cutOver || !has(self.bootstrap) || !(has(self.bootstrap.migrate) || has(self.bootstrap.join))").message("cutOver can't be unset: clients may have written"),
+    validation = Rule::new("!self.cutOver || (has(self.bootstrap) && (has(self.bootstrap.migrate) || has(self.bootstrap.join)))").message("cutOver needs bootstrap.migrate or bootstrap.join: there is nothing to take over from"),
     validation = Rule::new("self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)").message("etcd.autoCompaction has to wait until cutOver is set: what was compacted here can't be compared with the source etcd"),
     validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver").message("replicas can't be 0 during a migration"),
+    validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.join) || self.replicas > 0 || self.cutOver").message("replicas can't be 0 during a join: to abort it, delete the EtcdCluster"),
     validation = Rule::new("!self.auth.enabled || has(self.auth.rootSecret) || (self.tls.client.mode != 'Disabled' && !self.tls.client.allowPlaintext)").message("auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext, or else auth.rootSecret: name a Secret with the password of root if passwords may be sent in plain text"),
     validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.volumes) || self.storage.medium == 'Disk'").message("bootstrap.volumes needs storage.medium Disk"),
     validation = Rule::new("self.replicas > 0 || self.storage.medium == 'Disk'").message("replicas can't be 0 with storage.medium Memory: all data would be lost"),
@@ -122,8 +126,9 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
 
-    /// Completes a migration started by `bootstrap.migrate`. Set it to true after all clients have stopped writing to
-    /// the source etcd; this cluster takes over once it has caught up. It can't be unset.
+    /// Completes `bootstrap.migrate` or `bootstrap.join`, and can't be unset. In a migration, set it after all clients
+    /// have stopped writing to the source etcd; this cluster takes over once it has caught up. In a join, set it after
+    /// all clients use the new members; the old ones are then removed.
     #[serde(default)]
     pub cut_over: bool,
 
@@ -191,6 +196,17 @@ impl EtcdCluster {
         u64::from_str_radix(self.status.as_ref()?.cluster_id.as_ref()?, 16).ok()
     }
 
+    /// Returns whether `bootstrap.join` is in progress, so that the cluster may have old members.
+    pub fn is_joining(&self) -> bool {
+        let status = self.status.as_ref().and_then(|status| status.join.as_ref());
+        self.spec.join().is_some() && status.is_none_or(|status| status.phase != JoinPhase::Done)
+    }
+
+    /// Returns whether the cluster may have members that this EtcdCluster doesn't manage.
+    pub fn has_remote_members(&self) -> bool {
+        self.spec.spanning().is_some() || self.is_joining()
+    }
+
     /// Returns the declared rules, and those that the operator has applied. Returns `None` if there are neither, or if
     /// one of them can't be decoded: taking that as empty would remove rules.
     pub fn policy(&self) -> Option<(Rules, ManagedRules)> {
@@ -228,6 +244,11 @@ impl EtcdClusterSpec {
     /// Returns the store that the cluster starts from if it has no retained PVCs.
     pub fn auto_bootstrap(&self) -> Option<&AutoBootstrap> {
         self.bootstrap.as_ref()?.auto.as_ref()
+    }
+
+    /// Returns the running cluster that the members join.
+    pub fn join(&self) -> Option<&Join> {
+        self.bootstrap.as_ref()?.join.as_ref()
     }
 
     /// Returns the source etcd of a migration.
@@ -339,6 +360,10 @@ pub struct EtcdClusterStatus {
     /// Progress of the migration from another etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<MigrationStatus>,
+
+    /// Progress of `bootstrap.join`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<JoinStatus>,
 
     /// Expiry and trusted CAs of each TLS Secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -6,6 +6,7 @@
 pub(super) mod backup;
 pub(super) mod bootstrap;
 pub(super) mod cluster;
+mod join;
 mod lenient;
 pub(super) mod member;
 pub(super) mod pod;
@@ -16,6 +17,7 @@ mod user;
 pub use backup::{EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
 pub use bootstrap::{AutoBootstrap, Bootstrap, Origin, Selection};
 pub use cluster::{EtcdCluster, EtcdClusterSpec, EtcdClusterStatus};
+pub use join::{Join, JoinPhase, JoinStatus};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
 pub use lenient::Lenient;

@@ -146,6 +146,7 @@ pub fn fetch(
         restart_hash: None,
         certificates_hash: None,
         has_peer_certificates: false,
+        has_external_peer: false,
         bootstrap_source: &from,
         worker_image: image,
         volume_bytes: None,

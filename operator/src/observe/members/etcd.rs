@@ -15,6 +15,21 @@ pub enum EtcdState {
     Available(ClusterView),
 }
 
+impl EtcdState {
+    pub fn view(&self) -> Option<&ClusterView> {
+        if let Self::Available(view) = self { Some(view) } else { None }
+    }
+
+    /// Adds the reason why a member wasn't probed.
+    pub(super) fn add_error(&mut self, error: String) {
+        match self {
+            Self::NoMembers => *self = Self::Unavailable(ProbeFailure { errors: error, ..ProbeFailure::default() }),
+            Self::Unavailable(failure) => failure.errors += &format!("; {error}"),
+            Self::Available(view) => view.errors.push(error),
+        }
+    }
+}
+
 /// What the operator knows when no member serves a linearizable MemberList.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProbeFailure {
@@ -40,6 +55,10 @@ pub struct ClusterView {
     /// Ids of members whose pods are being deleted, or are gone. They may respond for a few more seconds, but don't
     /// count as ready.
     pub terminating: BTreeSet<u64>,
+    /// Why the other members have no status.
+    pub errors: Vec<String>,
+    /// Whether the operator's login has returned a JWT. `None` without a token.
+    pub has_jwt: Option<bool>,
 }
 
 /// An entry of the member list.
@@ -63,7 +82,7 @@ impl MemberEntry {
 /// A member's response to the Status RPC.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EndpointStatus {
-    /// Name of the EtcdMember.
+    /// Name of the EtcdMember. A member without one has its name or URL here.
     pub member: String,
     pub cluster_id: u64,
     pub version: String,
@@ -84,7 +103,7 @@ pub struct EndpointStatus {
     pub leader: u64,
     /// Active alarms, each with the id of the member that raised it.
     pub alarms: BTreeSet<(u64, Alarm)>,
-    /// Known only during a takeover from etcd's image.
+    /// Known only for the members of an EtcdCluster with a takeover or a join.
     pub server: Option<Server>,
 }
 

@@ -58,7 +58,8 @@ impl Login {
 impl RootPasswords {
     /// Reads the Secrets, unless the operator's certificate is known to suffice.
     pub async fn read(client: &kube::Client, cluster: &EtcdCluster, members: &[MemberEndpoint]) -> kube::Result<Self> {
-        let is_required = is_plaintext(cluster) || members.iter().any(|member| !member.is_tls);
+        // Old members may serve TLS without asking for a certificate.
+        let is_required = cluster.is_joining() || is_plaintext(cluster) || members.iter().any(|member| !member.is_tls);
         let mut passwords = Self { is_required, ..Self::default() };
         let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.namespace().unwrap_or_default());
         if is_required && is_managed(cluster) {

@@ -53,20 +53,21 @@ pub async fn probe_cluster(
         match response {
             Ok((client, status, members)) => {
                 let header = status.header.unwrap_or_default();
-                view.statuses.insert(header.member_id, convert_status(client.member(), status));
+                // Several targets can lead to one member.
+                view.statuses.entry(header.member_id).or_insert_with(|| convert_status(client.member(), status));
                 connections.clients.push((header.member_id, client));
                 match members {
                     Ok(members) => list = list.or(Some(members)),
                     Err(error) => errors.push(error.to_string()),
                 }
             }
-            Err(error) => errors.push(error.to_string()),
+            Err(error) => view.errors.push(error.to_string()),
         }
     }
     let Some(list) = list else {
         return (
             EtcdState::Unavailable(ProbeFailure {
-                errors: errors.join("; "),
+                errors: [view.errors, errors].concat().join("; "),
                 statuses: view.statuses,
                 is_partitioned: is_partitioned || is_denied,
                 is_denied,
@@ -75,6 +76,8 @@ pub async fn probe_cluster(
         );
     };
     view.cluster_id = list.header.map(|header| header.cluster_id).unwrap_or_default();
+    // A JWT has three parts, and a simple token has two.
+    view.has_jwt = connections.login.token().map(|token| token.as_bytes().split(|byte| *byte == b'.').count() == 3);
     let entries = list.members.into_iter().map(|member| MemberEntry {
         id: member.id,
         name: member.name,
@@ -86,31 +89,37 @@ pub async fn probe_cluster(
     (EtcdState::Available(view), connections)
 }
 
-/// Probes the members that run in other Kubernetes clusters, at their advertised client URLs.
+/// Probes the members that aren't `own` and have no status yet, at their advertised client URLs. Returns the connections
+/// to those that responded.
 pub async fn probe_remote_members(
     view: &mut ClusterView,
     own: &[u64],
     tls: Option<Arc<ClientConfig>>,
     token: Option<&Token>,
-) {
-    let entries: Vec<&MemberEntry> = view.entries.iter().filter(|entry| !own.contains(&entry.id)).collect();
-    let responses = join_all(entries.iter().map(|entry| probe_entry(entry, tls.clone(), token))).await;
-    let responses: Vec<_> =
-        entries.iter().zip(responses).filter_map(|(entry, response)| Some((entry.id, response?))).collect();
-    view.statuses.extend(responses);
+) -> Vec<(u64, Client)> {
+    let entries =
+        view.entries.iter().filter(|entry| !own.contains(&entry.id) && !view.statuses.contains_key(&entry.id));
+    let responses = join_all(entries.map(|entry| probe_entry(entry, tls.clone(), token))).await;
+    let mut clients = Vec::new();
+    for (id, client, status) in responses.into_iter().flatten() {
+        view.statuses.insert(id, status);
+        clients.push((id, client));
+    }
+    clients
 }
 
 async fn probe_entry(
     entry: &MemberEntry,
     tls: Option<Arc<ClientConfig>>,
     token: Option<&Token>,
-) -> Option<EndpointStatus> {
+) -> Option<(u64, Client, EndpointStatus)> {
     for url in &entry.client_urls {
         let Ok(client) = Client::connect_to_url(&entry.name, url, tls.clone()).await else { continue };
-        if let Ok(status) = client.with_token(token.cloned()).status().await
+        let client = client.with_token(token.cloned());
+        if let Ok(status) = client.status().await
             && status.header.as_ref().is_some_and(|header| header.member_id == entry.id)
         {
-            return Some(convert_status(&entry.name, status));
+            return Some((entry.id, client, convert_status(&entry.name, status)));
         }
     }
     None

@@ -1,14 +1,15 @@
-//! Finds out which server each member runs. Only clusters with a takeover are probed.
+//! Finds out which server each member runs. Only clusters with a takeover or a join are probed.
 
 use futures::future::join_all;
 
 use super::etcd::{EtcdState, Server};
 use super::probe::Connections;
 use crate::crd::v1alpha1::EtcdCluster;
+use crate::observe::Member;
 
-/// Sets `server` in the status of each member that responds.
-pub async fn probe(cluster: &EtcdCluster, etcd: &mut EtcdState, connections: &Connections) {
-    if cluster.takeover().is_none() {
+/// Sets `server` in the status of each of `members` that responds.
+pub async fn probe(cluster: &EtcdCluster, members: &[Member], etcd: &mut EtcdState, connections: &Connections) {
+    if cluster.takeover().is_none() && cluster.spec.join().is_none() {
         return;
     }
     let statuses = match etcd {
@@ -16,8 +17,10 @@ pub async fn probe(cluster: &EtcdCluster, etcd: &mut EtcdState, connections: &Co
         EtcdState::Unavailable(failure) => &mut failure.statuses,
         EtcdState::NoMembers => return,
     };
-    let responses = join_all(connections.clients.iter().map(|(_, client)| client.takeover_status())).await;
-    for ((id, _), response) in connections.clients.iter().zip(responses) {
+    let is_own = |name: &str| members.iter().any(|member| member.name() == name);
+    let own = || connections.clients.iter().filter(|(_, client)| is_own(client.member()));
+    let responses = join_all(own().map(|(_, client)| client.takeover_status())).await;
+    for ((id, _), response) in own().zip(responses) {
         if let (Some(status), Ok(response)) = (statuses.get_mut(id), response) {
             status.server = Some(response.map_or(Server::Etcd, Server::Quorate));
         }

@@ -11,7 +11,7 @@ pub mod replace;
 pub mod scale_down;
 pub mod scale_up;
 
-use super::recovery::{advice, from_pvcs, migrate, quorum_loss, restore};
+use super::recovery::{advice, from_pvcs, join, migrate, quorum_loss, restore};
 use super::rollout::{rolling_update, takeover, update, version, window};
 use super::step::{Decision, Step, Summary};
 use super::storage::{defrag, deleted_pvc, offline_expansion, quota, replacement, volume};
@@ -31,7 +31,7 @@ pub fn next(world: &World) -> Decision {
     {
         decision.summary.message += &format!("; {refusal}");
     }
-    decision
+    join::report_errors(world, decision)
 }
 
 fn next_unguarded(world: &World) -> Decision {
@@ -42,7 +42,7 @@ fn next_unguarded(world: &World) -> Decision {
     if let Some(decision) = restore::next(world) {
         return decision;
     }
-    if world.members.is_empty() {
+    if world.members.is_empty() && !world.cluster.is_joining() {
         return without_members(world);
     }
     if world.desired_replicas() == 0 {
@@ -154,6 +154,9 @@ fn without_view(world: &World, failure: &ProbeFailure) -> Decision {
         );
         return Summary::new(Phase::Degraded, Reason::NotRoot, message).waiting();
     }
+    if let Some(decision) = join::report_unreachable(world, failure) {
+        return decision;
+    }
     if world.cluster_id().is_none() {
         let waiting = scale_up::bootstrap_spanning(world).or_else(|| from_pvcs::wait(world, &why));
         return waiting.unwrap_or_else(|| scale_up::await_first_member(world, &why));
@@ -192,6 +195,7 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
         .waiting();
     }
     let steps = [
+        join::check,
         mark_joined,
         migrate::cut_over,
         quorum_loss::clear_force_new_cluster,
@@ -201,6 +205,7 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
         scale_down::clean_up_removed,
         scale_down::handle_unmanaged,
         scale_down::remove_marked,
+        join::remove_obstacle,
         scale_up::advance_learner,
         scale_up::add_learner,
         replace::mark_failed_member,
@@ -377,7 +382,7 @@ fn steady_state(world: &World, view: &ClusterView) -> Decision {
     if let Some((alarm, id)) = view.alarms().first() {
         return handle_alarm(world, view, *alarm, *id);
     }
-    if let Some(decision) = takeover::next(world) {
+    if let Some(decision) = join::next(world, view).or_else(|| takeover::next(world)) {
         return decision;
     }
     if let Some(refusal) = version::choose(world).refusal {
@@ -398,7 +403,9 @@ fn steady_state(world: &World, view: &ClusterView) -> Decision {
         );
         return Summary::new(Phase::Running, Reason::AsWanted, message).waiting();
     }
-    let hint = if wanted.is_multiple_of(2) {
+    let hint = if let Some(advice) = join::advice(world) {
+        format!("; {advice}")
+    } else if wanted.is_multiple_of(2) {
         format!(" ({wanted} tolerate no more failures than {})", wanted - 1)
     } else {
         String::new()

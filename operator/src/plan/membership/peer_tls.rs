@@ -10,6 +10,7 @@ use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::EtcdMember;
 use crate::desired::name;
 use crate::observe::{ClusterView, Member, World, pod};
+use crate::plan::recovery::join;
 use crate::plan::step::{Decision, Step, Summary};
 
 fn changing(message: String) -> Summary {
@@ -21,7 +22,7 @@ fn changing(message: String) -> Summary {
 pub fn mode_for_new_members(world: &World) -> Mode {
     let wanted = world.cluster.spec.tls.peer.mode;
     let can_reach = |member: &Member| member.pod.as_ref().is_none_or(pod::has_peer_certificates);
-    if world.members.iter().all(can_reach) { wanted } else { Mode::Disabled }
+    if world.members.iter().all(can_reach) && !join::needs_plaintext_peers(world) { wanted } else { Mode::Disabled }
 }
 
 /// Returns whether the scheme of the EtcdMember's peer URL differs from the pod's listener, so that the member must
@@ -51,8 +52,9 @@ pub fn update_peer_url(world: &World, view: &ClusterView) -> Option<Decision> {
 
 /// Returns the next step in switching peer URLs between `http` and `https`. Called only while no restart is pending.
 pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
-    // In a cluster that spans several Kubernetes clusters, the user defines the peer URLs.
-    if world.is_spanning() {
+    // In a cluster that spans several Kubernetes clusters, the user defines the peer URLs. Old members of a join may
+    // not reach new ones.
+    if world.cluster.has_remote_members() {
         return None;
     }
     let wanted =

@@ -7,9 +7,9 @@ use kube::ResourceExt;
 use super::peer_tls;
 use crate::crd::label;
 use crate::crd::member::Begins;
-use crate::desired;
 use crate::desired::backup::origin::{BootstrapSource, MissingSource};
 use crate::desired::pod::PodParams;
+use crate::desired::{self, name};
 use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
 use crate::plan::rollout::{takeover, version};
@@ -77,6 +77,7 @@ fn build_params<'a>(world: &'a World, member: &Member, image: &'a str) -> PodPar
         restart_hash: world.certificates.restart_hash.as_deref(),
         certificates_hash: world.certificates.hash.as_deref(),
         has_peer_certificates: peer_tls::needs_certificates(world),
+        has_external_peer: world.members.iter().any(|member| name::is_external_tls(&member.object.spec.peer_url)),
         bootstrap_source: if member.has_fetched_backup() { &BootstrapSource::Empty } else { &world.bootstrap_source },
         worker_image: &world.worker_image,
         volume_bytes: volume::min_size_bytes(world),

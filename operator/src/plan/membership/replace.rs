@@ -126,7 +126,7 @@ fn diagnose(world: &World, view: &ClusterView, member: &Member, entry: &MemberEn
     }
     // No pod is ready while the cluster lacks quorum, so an outage must not count against this member. Measure its
     // unready time from the return of quorum at the earliest.
-    let counted = if world.is_spanning() { since } else { since.max(quorum_since(world)?) };
+    let counted = if world.cluster.has_remote_members() { since } else { since.max(quorum_since(world)?) };
     (world.now.duration_since(counted) > timeout).then(|| MemberFailure::Unreachable(format!("{what} since {since}")))
 }
 

@@ -71,7 +71,7 @@ pub fn delete_objects(member: &Member, policy: Policy, summary: Summary) -> Deci
 /// Handles etcd members that have no EtcdMember. An unstarted member is removed. A started member is only reported,
 /// because the user may have added it.
 pub fn handle_unmanaged(world: &World, view: &ClusterView) -> Option<Decision> {
-    if world.is_spanning() {
+    if world.cluster.has_remote_members() {
         return None;
     }
     let unmanaged = view.entries.iter().find(|entry| world.member_of(entry).is_none())?;
@@ -143,10 +143,14 @@ pub fn before_hibernation(world: &World) -> Option<Decision> {
 /// Returns the target for a leadership transfer: the ready voter with the highest leader priority among those that
 /// have caught up, and then with the highest applied index.
 pub fn transferee(world: &World, view: &ClusterView, except: u64) -> Option<u64> {
+    best_transferee(world, view, view.ready_voters().into_iter().filter(|id| *id != except))
+}
+
+pub fn best_transferee(world: &World, view: &ClusterView, candidates: impl Iterator<Item = u64>) -> Option<u64> {
     let applied = |id: u64| view.statuses.get(&id).map(|status| status.applied);
     let priority =
         |id: u64| view.entry(id).filter(|_| view.has_caught_up(id)).map(|entry| world.leader_priority(entry));
-    view.ready_voters().into_iter().filter(|id| *id != except).max_by_key(|id| (priority(*id), applied(*id)))
+    candidates.max_by_key(|id| (priority(*id), applied(*id)))
 }
 
 /// Marks the lowest-priority voter for removal if there are more voters than desired.

@@ -22,6 +22,11 @@ pub fn without_quorum(world: &World) -> String {
                 by hand with --force-new-cluster: everything that only the others had is lost then"
             .to_owned();
     }
+    if world.cluster.is_joining() && !world.cluster.spec.cut_over {
+        return "Bring back enough old members for a quorum. Only if they are lost for good, make sure that they never \
+                start again, and set spec.cutOver"
+            .to_owned();
+    }
     if !world.has_volumes() {
         return in_memory(world);
     }

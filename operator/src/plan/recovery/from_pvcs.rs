@@ -52,6 +52,16 @@ fn candidates(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
     world.retained_pvcs.iter().filter(move |pvc| !is_auto || !is_stale(pvc))
 }
 
+/// Returns the retained PVCs to mark as [`label::SUPERSEDED`], in the reconcile in which the cluster forms.
+pub fn left_behind(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
+    let has_formed = world.etcd.view().is_some();
+    world.retained_pvcs.iter().filter(move |pvc| has_formed && !is_superseded(pvc))
+}
+
+fn is_superseded(pvc: &PersistentVolumeClaim) -> bool {
+    pvc.annotations().contains_key(label::SUPERSEDED)
+}
+
 /// Creates the EtcdMember for the next retained PVC, or reports why that isn't possible.
 pub fn next(world: &World) -> Option<Decision> {
     match select(world, pending_spec(world)?) {
@@ -99,6 +109,13 @@ fn select<'a>(world: &'a World, spec: &Volumes) -> Result<Vec<&'a PersistentVolu
     // members that were removed from their cluster.
     let known: Vec<_> = origins.iter().filter(|(origin, _)| origin.is_some()).map(|(_, pvcs)| pvcs).collect();
     match known.as_slice() {
+        [pvcs] if world.cluster.spec.auto_bootstrap().is_some() && pvcs.iter().any(|pvc| is_superseded(pvc)) => {
+            Err(format!(
+                "a later EtcdCluster {cluster} has run without the PVCs {}, so the store may be newer. To use them, \
+                 create this EtcdCluster again with bootstrap.volumes",
+                pvcs.iter().map(|pvc| pvc.name_any()).collect::<Vec<_>>().join(", ")
+            ))
+        }
         [pvcs] => Ok(pvcs.to_vec()),
         [] if !world.members.is_empty() => Ok(Vec::new()),
         _ if origins.is_empty() => Err(format!("no earlier EtcdCluster {cluster} has left PVCs in this namespace")),
@@ -290,6 +307,23 @@ mod tests {
             assert_eq!((decision.step, decision.summary.phase), (None, Phase::Invalid));
             assert!(decision.summary.message.contains(expected), "{}", decision.summary.message);
         }
+    }
+
+    #[test]
+    fn auto_waits_if_a_later_cluster_has_run_without_the_pvcs() {
+        let mut sim = Sim::converged(3);
+        let mut later = World { retained_pvcs: sim.pvcs.values().cloned().collect(), ..Sim::converged(1).world() };
+        for pvc in from_pvcs::left_behind(&later) {
+            let marked = sim.pvcs.get_mut(&pvc.name_any()).unwrap();
+            marked.annotations_mut().insert(label::SUPERSEDED.to_owned(), "true".to_owned());
+        }
+        later.etcd = EtcdState::NoMembers;
+        assert_eq!(from_pvcs::left_behind(&later).count(), 0);
+        recreate_cluster(&mut sim, json!({"auto": {"store": {"s3": {"bucket": "b"}}}}));
+        let decision = sim.reconcile(Fault::None);
+        assert!(decision.step.is_none() && decision.summary.message.contains("may be newer"), "{decision:?}");
+        recreate_cluster(&mut sim, json!({"volumes": {}}));
+        assert!(sim.reconcile(Fault::None).step.is_some());
     }
 
     /// PVCs of two clusters exist if the EtcdCluster was deleted and then recreated empty.

@@ -4,13 +4,14 @@
 //!   then.
 //! - [`from_pvcs`]: bootstraps from a deleted cluster's PVCs.
 //! - [`adopt`]: resumes after a restore from a Kubernetes backup.
-//! - [`migrate`]: migrates from another etcd cluster.
+//! - [`migrate`]: migrates from another etcd cluster. [`join`]: adopts a running cluster.
 //! - [`restore`]: restores a backup in place. [`restore_request`]: the `EtcdRestore` that drives it.
 //! - [`undo`]: brings one prefix back while the cluster serves.
 
 pub mod adopt;
 pub mod advice;
 pub mod from_pvcs;
+pub mod join;
 pub mod migrate;
 pub mod quorum_loss;
 pub mod restore;

@@ -93,7 +93,9 @@ pub fn proceed(world: &World) -> Option<Decision> {
 
 fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Decision> {
     let is_down = is_outage_sustained(world) && !quorum_rules::is_operator_partitioned(world);
-    if world.is_spanning() || !has_consent(world) || !world.has_volumes() || !is_down {
+    // The operator can't stop other members, which could go on as a second cluster. `cutOver` gives them up.
+    let has_others = world.cluster.has_remote_members() && !world.cluster.spec.cut_over;
+    if has_others || !has_consent(world) || !world.has_volumes() || !is_down {
         return None;
     }
     // Wait for starting members before choosing the member to recover from, because they may have the newest Raft log.

@@ -190,6 +190,11 @@ fn check_supported(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Res
             .to_owned();
         return Err(Blocker::failed("InvalidSpec", message));
     }
+    if cluster.is_joining() {
+        let message = "spec.clusterName: the old members of bootstrap.join would continue with the old data; create \
+                       another EtcdRestore when status.join.phase is Done";
+        return Err(Blocker::failed("InvalidSpec", message.to_owned()));
+    }
     if cluster.spec.storage.medium == Medium::Memory && observed.restore.spec.old_volumes == Policy::Retain {
         let message = "spec.oldVolumes: the cluster's storage.medium is Memory, so its old data can't be kept; to accept that, create another EtcdRestore with oldVolumes Delete"
             .to_owned();

@@ -57,7 +57,7 @@ impl Stage {
         if are_all(on_etcd) {
             return Some(Self::Etcd);
         }
-        if are_all(on_quorate) && (!world.is_spanning() || is_reported(MemberStage::Ready)) {
+        if are_all(on_quorate) && (!world.cluster.has_remote_members() || is_reported(MemberStage::Ready)) {
             return Some(Self::Ready);
         }
         let has_only_etcd_pods = world.members.iter().filter_map(image_of).all(|image| is_etcd(world, &image));
@@ -175,7 +175,7 @@ fn repository_error(world: &World) -> Option<String> {
 }
 
 /// Describes a difference that a member found when it compared its data with its peers'.
-fn difference(world: &World) -> Option<String> {
+pub fn difference(world: &World) -> Option<String> {
     reports(world).find_map(|(name, report)| {
         let found = report.comparison.as_ref().filter(|found| found.differing_revision != 0)?;
         Some(format!(
@@ -232,7 +232,7 @@ fn is_etcd(world: &World, image: &str) -> bool {
 }
 
 fn is_single(world: &World) -> bool {
-    world.members.len() == 1 && !world.is_spanning()
+    world.members.len() == 1 && !world.cluster.has_remote_members()
 }
 
 fn image_of(member: &Member) -> Option<String> {
@@ -246,6 +246,11 @@ fn etcd_version(world: &World) -> Option<EtcdVersion> {
         Server::Quorate(report) => version::parse(&report.etcd_version),
     };
     statuses(world).filter_map(of).min()
+}
+
+/// Returns whether a member reports that it uses etcd's peer protocol.
+pub fn is_mixed(world: &World) -> bool {
+    reports(world).any(|(_, report)| report.stage() != MemberStage::Native)
 }
 
 /// Returns the name and takeover status of each responding member that runs Quorate.

@@ -42,7 +42,8 @@ pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
         return checked.err();
     }
     let wanted = target_version(world, image)?;
-    let running = oldest_running(world)?;
+    // Quorate can join any supported release.
+    let running = oldest_running(world).filter(|_| world.cluster.spec.join().is_none() || is_native(world))?;
     if wanted.major != running.major || wanted.minor < running.minor {
         return Some(format!(
             "spec.version {wanted} is older than the {running} that members run, and a downgrade to an older minor \
@@ -57,6 +58,11 @@ pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
             running.minor + 1
         )
     })
+}
+
+/// Returns whether the members' versions are their own, and not that of a cluster that they have joined.
+fn is_native(world: &World) -> bool {
+    !world.cluster.is_joining() && !takeover::is_mixed(world)
 }
 
 pub(super) fn parse(text: &str) -> Option<EtcdVersion> {

@@ -111,11 +111,11 @@ fn defrag_risk(world: &World, status: &EndpointStatus) -> Option<String> {
 
 /// Returns whether the operator may defragment and compact automatically.
 ///
-/// It never does if the etcd cluster spans Kubernetes clusters: their operators don't coordinate, and could block a
+/// It never does if others manage some of the members: they don't coordinate with this operator, and could block a
 /// quorum of members at once. Nor does it with in-memory storage: defragmentation copies the database, and running out
 /// of memory would lose the member's data.
 fn is_enabled(world: &World) -> bool {
-    world.cluster.spec.maintenance.auto != Auto::Disabled && !world.is_spanning() && world.has_volumes()
+    world.cluster.spec.maintenance.auto != Auto::Disabled && !world.cluster.has_remote_members() && world.has_volumes()
 }
 
 /// Compacts to the current revision, if the spec allows it and it hasn't been done yet.

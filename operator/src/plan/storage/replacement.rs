@@ -53,14 +53,16 @@ pub fn ignore_outdated_zones(world: &World, pod: &mut Pod) {
     }
 }
 
-/// Returns the number of extra members. The new one joins first, unless it may need the old one's node.
+/// Returns the number of extra members. The new one joins first, unless it may need the old one's node, or
+/// could take the majority from the old members of a join.
 pub fn surge(world: &World, view: &ClusterView) -> usize {
     let template = &world.cluster.spec.pod_template;
     let needs_node = template.affinity.as_ref().map_or(template.anti_affinity == AntiAffinity::Required, |own| {
         let mut rules = own.pod_anti_affinity.iter();
         rules.any(|rules| rules.required_during_scheduling_ignored_during_execution.iter().flatten().next().is_some())
     });
-    usize::from(outdated(world, view).is_some() && !(needs_node && world.desired_replicas() >= 3))
+    let leaves_first = needs_node && world.desired_replicas() >= 3 || world.cluster.is_joining();
+    usize::from(outdated(world, view).is_some() && !leaves_first)
 }
 
 pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
