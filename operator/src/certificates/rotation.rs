@@ -291,7 +291,7 @@ pub fn client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Result<Option<Ar
     client_config(&material).map(Some).map_err(invalid)
 }
 
-/// Like [`client_tls`], for a cluster that is being deleted. Its own Secrets may be gone, unlike the user's.
+/// Like [`client_tls()`], for a cluster that is being deleted. Its own Secrets may be gone, unlike the user's.
 pub fn remaining_client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<Arc<ClientConfig>> {
     let names = std::iter::once(contents::secret(cluster, CertKind::Client));
     let mut names = names.chain(contents::source(cluster, CertKind::Client));
