@@ -101,7 +101,8 @@ pub async fn run(
         }
 
         let (started, server) = (Instant::now(), member.server());
-        let (outcome, factor) = if server == Server::Etcd && would_stall_etcd(&store) {
+        let at_compaction = server == Server::Etcd && would_stall_etcd(&store);
+        let (outcome, factor) = if at_compaction {
             (compactions.compare(&store, &peers).await, COMPACTION_FACTOR)
         } else {
             compactions.forget_hash();
@@ -123,7 +124,7 @@ pub async fn run(
                     peer.compare(Some(revision)).await.ok().map(|(_, verdict)| verdict)
                 };
                 // etcd no longer has the revisions before a compaction.
-                let compacted = if factor == COMPACTION_FACTOR { revision } else { store.compact_revision() };
+                let compacted = if at_compaction { revision } else { store.compact_revision() };
                 bisect(difference, compacted, compare).await
             }
             Ok((revision, Verdict::Inconclusive)) => {

@@ -218,11 +218,15 @@ mod tests {
 
     impl Node {
         async fn start(cluster_id: u64, member_id: u64) -> Self {
+            Self::start_with(cluster_id, member_id, Timing::new(Duration::from_millis(100), TIMEOUT)).await
+        }
+
+        async fn start_with(cluster_id: u64, member_id: u64, timing: Timing) -> Self {
             let state = watch::Sender::new(TakeoverState { etcd_version: VERSION, finalized: None });
             let (sender, events) = mpsc::channel(64);
             let options = Options {
                 identity: Identity { cluster_id, member_id },
-                timing: Timing::new(Duration::from_millis(100), TIMEOUT),
+                timing,
                 dial: Dialer::default(),
                 observer: Arc::new(NoopObserver),
                 store: Store::open_on(Arc::new(MemoryBackend::default()), store::Options::default()).unwrap().0,
@@ -300,6 +304,25 @@ mod tests {
             node.add(&serve(2, Router::new().route(routes::PROBING_PATH, probe).fallback(stream)).await);
             tokio::time::timeout(TIMEOUT, requests.recv()).await.unwrap().unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn proposal_arrives_on_silent_stream_after_its_replacement() {
+        let timing = Timing::new(Duration::from_millis(100), TIMEOUT);
+        let mut node = Node::start_with(7, 1, Timing { inactivity: Duration::from_millis(200), ..timing }).await;
+        let mut headers = http::HeaderMap::new();
+        Node::start(7, 2).await.transport.0.local.add_headers(&mut headers);
+        let (proposal, previous) = (Message { kind: Kind::Prop.into(), ..append(1) }, Arc::new(Mutex::new(None)));
+        let mut encoded = bytes::BytesMut::new();
+        Stream::Message.encode(&proposal, &mut encoded);
+        let stream = move || async move {
+            let (sender, receiver) = tokio::sync::oneshot::channel();
+            let _ = previous.lock().replace(sender).map(|previous| previous.send(encoded.freeze()));
+            (headers, Body::from_stream(futures::stream::once(receiver)))
+        };
+        node.add(&serve(2, Router::new().route("/raft/stream/message/1", axum::routing::get(stream))).await);
+        let event = tokio::time::timeout(TIMEOUT, node.event()).await.unwrap();
+        assert!(matches!(event, Event::Message(message) if message == proposal));
     }
 
     #[tokio::test]

@@ -200,17 +200,17 @@ impl Peer {
             let mut opened = None;
             let (error, warnings) = match self.client.connect().await {
                 Ok(mut connection) => {
-                    let Err(error) = match self.request_stream(stream, &mut connection).await {
+                    let replace = CancellationToken::new();
+                    let error = match self.request_stream(stream, &mut connection, replace.clone()).await {
                         Ok(frames) => {
                             opened = Some(Instant::now());
-                            match stream {
-                                Stream::Message => self.read_messages(frames).await,
-                                Stream::Append => self.read_appends(frames).await,
-                            }
+                            self.read_until_replaced(stream, frames, connection, replace).await
                         }
-                        Err(error) => Err(error),
+                        Err(error) => {
+                            self.client.on_failure(&connection);
+                            error
+                        }
                     };
-                    self.client.discard(connection);
                     (error, &response_warnings)
                 }
                 Err(error) => (error, &connect_warnings),
@@ -229,6 +229,35 @@ impl Peer {
         }
     }
 
+    /// A replaced stream is read to its end in the background. After a partition, TCP retransmits it seconds after new
+    /// connections work. etcd writes proposals there meanwhile, which Raft doesn't repeat.
+    async fn read_until_replaced(
+        self: &Arc<Self>,
+        stream: Stream,
+        frames: frame::Reader,
+        connection: Connection,
+        replace: CancellationToken,
+    ) -> Error {
+        let peer = self.clone();
+        let mut reading = Box::pin(async move {
+            match stream {
+                Stream::Message => peer.read_messages(frames).await,
+                Stream::Append => peer.read_appends(frames).await,
+            }
+        });
+        let ended = replace.run_until_cancelled(&mut reading).await;
+        self.client.on_failure(&connection);
+        if let Some(Err(error)) = ended {
+            return error;
+        }
+        let (stop, rest) = (self.stop.clone(), timeout(self.local.options.timing.reserve, reading));
+        tokio::spawn(async move {
+            stop.run_until_cancelled(rest).await;
+            drop(connection);
+        });
+        Error::Timeout
+    }
+
     fn redial_backoff(&self) -> Backoff {
         let timing = self.local.options.timing;
         Backoff::new(timing.heartbeat / 20, timing.rpc)
@@ -243,6 +272,7 @@ impl Peer {
         self: &Arc<Self>,
         stream: Stream,
         connection: &mut Connection,
+        replace: CancellationToken,
     ) -> Result<frame::Reader, Error> {
         let timing = self.local.options.timing;
         // A starting or paused etcd accepts connections, and later serves even the requests that have timed out. Each
@@ -251,15 +281,23 @@ impl Peer {
         let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
         let response = timeout(timing.inactivity, self.client.send(connection, request)).await??;
         self.set_server(self.local.identify(response.headers())?);
-        let state = (self.clone(), response.into_body().into_data_stream());
-        let chunks = futures::stream::unfold(state, move |(peer, mut body)| async move {
-            Some((peer.next_chunk(stream, &mut body).await?, (peer, body)))
+        let state = (self.clone(), response.into_body().into_data_stream(), replace);
+        let chunks = futures::stream::unfold(state, move |(peer, mut body, replace)| async move {
+            Some((peer.next_chunk(stream, &mut body, &replace).await?, (peer, body, replace)))
         });
         Ok(frame::Reader::new(Body::from_stream(chunks.fuse()), timing.reserve, self.meter.clone()))
     }
 
-    /// Ends a silent stream only once a new connection succeeds, which an expired certificate may prevent.
-    async fn next_chunk(&self, stream: Stream, body: &mut BodyDataStream) -> Option<Result<Bytes, axum::Error>> {
+    /// Has a silent stream replaced only once a new connection succeeds, which an expired certificate may prevent.
+    async fn next_chunk(
+        &self,
+        stream: Stream,
+        body: &mut BodyDataStream,
+        replace: &CancellationToken,
+    ) -> Option<Result<Bytes, axum::Error>> {
+        if replace.is_cancelled() {
+            return body.next().await;
+        }
         let timing = self.local.options.timing;
         if let Ok(chunk) = timeout(timing.inactivity, body.next()).await {
             return chunk;
@@ -276,7 +314,10 @@ impl Peer {
         let chunk = tokio::select! {
             biased;
             chunk = body.next() => chunk?,
-            () = Box::pin(reachable) => return None,
+            () = Box::pin(reachable) => {
+                replace.cancel();
+                return body.next().await;
+            }
         };
         if stream == Stream::Message && chunk.is_ok() {
             self.on_active();
