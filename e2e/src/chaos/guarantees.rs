@@ -40,6 +40,19 @@ pub fn panic(log: &str) -> Option<&str> {
     log.lines().find(|line| line.contains(r#""msg":"panicked""#) || line.contains("panicked at"))
 }
 
+/// Returns whether the log is that of an etcd leader that took seconds to revoke a lease.
+///
+/// etcd holds its lessor's lock meanwhile. A renewal checks the expiry before it waits for that lock, so it can succeed
+/// although the leader has decided to revoke its lease.
+pub fn may_expire_leases_early(log: &str) -> bool {
+    let mut is_leader = false;
+    log.lines().take_while(|line| !line.contains(r#""msg":"starting Quorate""#)).any(|line| {
+        is_leader = line.contains(" became leader at ") || is_leader && !line.contains(" became follower at ");
+        let took = line.split_once(r#""took":""#).and_then(|(_, rest)| rest.split_once("s\""));
+        is_leader && line.contains(" lease_revoke:") && took.is_some_and(|(seconds, _)| seconds.parse::<f64>().is_ok())
+    })
+}
+
 /// Returns whether a member has panicked or crashed. etcd's panics, which it also uses for full disks, exit with 2.
 pub fn is_crash(status: ExitStatus) -> bool {
     status.code() == Some(101)
@@ -69,5 +82,15 @@ mod tests {
         assert!(panic(r#"{"level":"fatal","msg":"panicked","reason":"a member votes once"}"#).is_some());
         let statuses = [101 << 8, libc::SIGSEGV, libc::SIGTERM, 1 << 8].map(ExitStatus::from_raw);
         assert_eq!(statuses.map(is_crash), [true, true, false, false]);
+    }
+
+    #[test]
+    fn only_slow_revocations_of_etcd_leader_excuse_early_expiry() {
+        let (leader, follower) = ("a became leader at term 2", "a became follower at term 3");
+        let slow = r#""took":"2.2s","request":"header:<ID:1> lease_revoke:<id:2>""#;
+        let (fast, quorate) = (slow.replace("2.2s", "120ms"), r#""msg":"starting Quorate""#);
+        let logs =
+            [[follower, leader, slow], [leader, follower, slow], [leader, leader, &fast], [quorate, leader, slow]];
+        assert_eq!(logs.map(|lines| may_expire_leases_early(&lines.join("\n"))), [true, false, false, false]);
     }
 }
