@@ -417,7 +417,7 @@ async fn delete_changes_up_to(store: &dyn ObjectStore, prefix: String, revision:
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::time::{Duration, Instant};
 
     use jiff::ToSpan;
@@ -435,7 +435,7 @@ mod tests {
     }
 
     /// Adds a backup that was taken `hours` hours ago, at `revision`.
-    async fn add(store: &InMemory, cluster_id: &str, hours: i64, revision: i64) -> Manifest {
+    pub async fn add(store: &InMemory, cluster_id: &str, hours: i64, revision: i64) -> Manifest {
         let taken = now().checked_sub(hours.hours()).unwrap();
         add_named(store, &layout::id(taken, cluster_id), cluster_id, taken, revision).await
     }

@@ -20,13 +20,18 @@ use super::cli::{Fixture, target_flags, unstarted};
 use super::undo::{contents, endpoints, write};
 
 const BOOTSTRAP: &str = "restore --latest --allow-empty --bump-revision=1000000000 --mark-compacted";
+const BUMP: &str = "--bump-revision=1000000000 --mark-compacted --bump-above-store";
 
 /// Runs the operator's init container, and starts the member. Returns the report too.
 async fn bootstrap(fixture: &Fixture) -> (Cluster, Value) {
+    start_with(fixture, BOOTSTRAP).await
+}
+
+async fn start_with(fixture: &Fixture, restore: &str) -> (Cluster, Value) {
     let mut cluster = unstarted();
     // The token gives each cluster its own ID, even if a port is reused.
     let flags = target_flags(&cluster).replace("=restored", &format!("={}", cluster.dir().display()));
-    let report = fixture.succeeds(&format!("{BOOTSTRAP} {flags}")).await;
+    let report = fixture.succeeds(&format!("{restore} {flags}")).await;
     cluster.launch_all().await.unwrap();
     (cluster, report)
 }
@@ -68,6 +73,25 @@ async fn same_command_starts_empty_and_then_survives_three_disasters() {
             record(&fixture, &cluster, written.last().unwrap()).await;
         }
     }
+}
+
+#[tokio::test]
+async fn second_restore_of_one_backup_raises_the_revision_and_succeeds_the_first() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    let id = fixture.succeeds(&format!("take {}", endpoints(&cluster))).await["backup"]["id"].take();
+    let restore = format!("restore --id={} {BUMP}", id.as_str().unwrap());
+    let mut revision = 0;
+    for words in ["a=1 b=1", "c=1"] {
+        cluster = start_with(&fixture, &restore).await.0;
+        let mut client = cluster.client().await.unwrap();
+        assert!(client.status().await.unwrap().header().unwrap().revision() > revision);
+        for word in words.split(' ') {
+            revision = write(&mut client, word).await;
+        }
+        fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    }
+    drop(cluster);
+    assert_eq!(contents(&mut bootstrap(&fixture).await.0.client().await.unwrap()).await, "c=1");
 }
 
 #[tokio::test]

@@ -158,8 +158,13 @@ impl ChunkStore {
         Ok(objects)
     }
 
-    /// Returns the revision of this cluster's newest backup at or before `max_revision`.
-    pub async fn newest_backup(&self, max_revision: i64) -> Result<Option<i64>, ChunkStoreError> {
+    /// Returns whether the store certainly lacks this object.
+    pub async fn is_missing(&self, object: &Path) -> bool {
+        matches!(self.store.head(object).await, Err(object_store::Error::NotFound { .. }))
+    }
+
+    /// Returns the revision and the manifest of this cluster's newest backup at or before `max_revision`.
+    pub async fn newest_backup(&self, max_revision: i64) -> Result<Option<(i64, Path)>, ChunkStoreError> {
         let cluster_id = format!("{:x}", self.cluster_id);
         let mut listed = self.store.list(Some(&Path::from(layout::BACKUPS)));
         let mut newest = None;
@@ -172,7 +177,7 @@ impl ChunkStore {
             let Ok(manifest) = Manifest::from_json(&text) else { continue };
             if manifest.history() == (cluster_id.as_str(), self.branch.as_deref()) && manifest.revision <= max_revision
             {
-                newest = newest.max(Some(manifest.revision));
+                newest = newest.max(Some((manifest.revision, object.location)));
             }
         }
         Ok(newest)

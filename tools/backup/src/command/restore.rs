@@ -49,6 +49,10 @@ pub struct Restore {
     #[arg(long, value_name = "REVISIONS", requires = "mark_compacted")]
     pub bump_revision: Option<u64>,
 
+    /// Bump from the highest revision of the other clusters in the store, if that is higher than the backup's
+    #[arg(long, requires = "bump_revision", conflicts_with = "snapshot")]
+    pub bump_above_store: bool,
+
     /// Mark all revisions as compacted, which forces watchers to resync after the restore
     #[arg(long, requires = "bump_revision")]
     pub mark_compacted: bool,
@@ -85,7 +89,8 @@ pub struct RestoreReport {
 
 impl Restore {
     pub fn source(&self, redacted_url: &str) -> DataSource {
-        let Self { choice, snapshot, bump_revision, member: _, mark_compacted: _, allow_empty: _ } = self.clone();
+        let Self { choice, snapshot, bump_revision, member: _, mark_compacted: _, allow_empty: _, bump_above_store: _ } =
+            self.clone();
         let StateSelector { backup: BackupSelector { id, cluster_id, at, at_revision }, latest } = choice;
         // A query may contain a token.
         let url = redacted_url.split('?').next().unwrap_or_default().trim_end_matches('/').to_owned();
@@ -146,7 +151,7 @@ impl Restore {
         let cluster_id = chunk_store.cluster_id();
         let replay = target.map(|target| Replay::start(chunk_store, names, cluster_id, &base, target));
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached } =
-            prepared.restore(snapshot, self.bump_revision, None, replay).await?;
+            prepared.restore(snapshot, self.bump(store, manifest).await, None, replay).await?;
         let received = reached.and_then(|reached| reached.time());
         let warnings: Vec<&str> = warning.as_deref().into_iter().chain(state.backup.warning.as_deref()).collect();
         Ok(Some(RestoreReport {
@@ -162,6 +167,21 @@ impl Restore {
             reached_time: received,
             warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
         }))
+    }
+
+    /// Returns the number of revisions to add. An earlier restore may have bumped the revision that clients know.
+    async fn bump(&self, store: &dyn ObjectStore, backup: &Manifest) -> Option<u64> {
+        if !self.bump_above_store {
+            return self.bump_revision;
+        }
+        // The credentials may permit no listing.
+        let listed = catalogue::list(store, None).await.inspect_err(|error| {
+            tracing::warn!(error = error as &dyn std::error::Error, "can't list the other clusters' revisions");
+        });
+        let all = listed.iter().flat_map(|listed| &listed.entries).map(|entry| &entry.manifest);
+        let highest = all.filter(|other| other.history() != backup.history()).map(|other| other.revision).max();
+        let lead = highest.and_then(|highest| u64::try_from(highest - backup.revision).ok());
+        Some(self.bump_revision?.saturating_add(lead.unwrap_or(0)))
     }
 
     /// Returns the recorded users, roles and policy, and a warning about whatever the restore leaves out.

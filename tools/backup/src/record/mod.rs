@@ -3,10 +3,12 @@
 //!
 //! - [`Recorder`] cuts a chunk every few seconds from the events of a [`watch`], and [`upload_queue`] uploads it.
 //! - [`access`] records users, roles and the policy, which the watch doesn't deliver.
+//! - [`base_backup`] reports a store without a backup.
 //! - [`resume`] finds the revision at which to resume after a restart.
 //! - [`crate::monitor`] exposes the [`Status`] over HTTP.
 
 mod access;
+mod base_backup;
 mod error;
 mod recorder;
 mod resume;

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::BACKOFF;
 use super::Error;
 use super::access::AccessRecorder;
+use super::base_backup;
 use super::resume::{self, ResumePoint, StoreScan};
 use super::status::{Component, Gap, RecordedTo, RecorderMonitor};
 use super::upload_queue::{BYTES_MAX, PendingChunk, SHUTDOWN_TIMEOUT, UploadQueue};
@@ -30,7 +31,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// because etcd can take a minute to fragment a very large revision, and sends nothing meanwhile. Keepalive pings
 /// detect a dead connection sooner.
 const STALL_TIMEOUT: Duration = Duration::from_secs(180);
-const NO_BACKUP: &str = "there is no backup yet, and without one the recorded changes can't be restored";
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -59,8 +59,6 @@ pub struct Recorder {
     /// When the last chunk was cut. The first chunk is written even without changes, to show that a recorder is
     /// running.
     last_cut: Option<Instant>,
-    /// When to check again for a backup. Set only while the store has no backup.
-    next_backup_check: Option<Instant>,
 }
 
 /// Why a watch ends without an error.
@@ -84,13 +82,19 @@ impl Recorder {
             builder: None,
             endpoint_index: 0,
             last_cut: None,
-            next_backup_check: None,
         }
     }
 
     /// Records until it is stopped. Returns an error if the endpoints belong to another cluster, or if received changes
     /// could not be flushed at shutdown.
-    pub async fn run(mut self) -> Result<(), Error> {
+    pub async fn run(self) -> Result<(), Error> {
+        tokio::select! {
+            never = base_backup::check_forever(self.chunk_store.clone(), self.monitor.clone()) => match never {},
+            result = self.record_until_stopped() => result,
+        }
+    }
+
+    async fn record_until_stopped(mut self) -> Result<(), Error> {
         let mut backoff = BACKOFF;
         loop {
             let started = Instant::now();
@@ -155,7 +159,6 @@ impl Recorder {
                     if self.is_cut_due() {
                         self.cut(&mut watch).await?;
                     }
-                    self.check_for_backup().await;
                     watch.request_progress();
                 }
                 response = watch.next() => {
@@ -230,18 +233,15 @@ impl Recorder {
     async fn resume_from_store(&mut self, now: i64) -> Result<ChunkBuilder, Error> {
         let mut found = StoreScan::new(now);
         self.chunk_store.for_each(|name, _| found.add(name)).await?;
-        found.backup = self.chunk_store.newest_backup(now).await?;
-        let ResumePoint { revision, chunk: name, rolled_back_from, has_backup } = found.resume_point();
+        found.backup = self.chunk_store.newest_backup(now).await?.map(|(revision, _)| revision);
+        let ResumePoint { revision, chunk: name, rolled_back_from, log_start } = found.resume_point();
+        self.monitor.on_log_start(log_start, found.backup);
         if let Some(recorded) = rolled_back_from {
             tracing::warn!(
                 recorded,
                 now,
                 "the cluster has gone back to an earlier revision than the last recorded one"
             );
-        }
-        if !has_backup {
-            self.monitor.set_error(Component::Backup, Some(NO_BACKUP.into()));
-            self.next_backup_check = Some(Instant::now() + IDLE_PERIOD);
         }
         let chunk = match name {
             Some(name) => self.chunk_store.try_read(&name).await?,
@@ -274,9 +274,7 @@ impl Recorder {
         };
         self.push_without_ttls();
         let Some(builder) = &self.builder else { return };
-        let gap = Gap { after: builder.last_complete(), resumed_at, why: error.to_string() };
-        tracing::error!(after = gap.after, resumed_at, why = gap.why, "changes were not recorded");
-        self.monitor.on_gap(gap);
+        self.monitor.on_gap(Gap { after: builder.last_complete(), resumed_at, why: error.to_string() });
         let start = WatchStart { revision: resumed_at, link: None };
         self.builder = Some(ChunkBuilder::new(self.settings.cluster_id, start, builder.last_watermark_ms()));
     }
@@ -338,17 +336,6 @@ impl Recorder {
                 () = sleep_until(deadline) => return,
                 written = self.uploads.upload_next() => self.on_upload_result(&written),
             }
-        }
-    }
-
-    async fn check_for_backup(&mut self) {
-        if self.next_backup_check.is_none_or(|at| at > Instant::now()) {
-            return;
-        }
-        self.next_backup_check = Some(Instant::now() + IDLE_PERIOD);
-        if let Ok(Some(_)) = self.chunk_store.newest_backup(i64::MAX).await {
-            self.next_backup_check = None;
-            self.monitor.set_error(Component::Backup, None);
         }
     }
 

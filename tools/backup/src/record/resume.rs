@@ -12,6 +12,8 @@ pub(super) struct StoreScan {
     pub(super) chunks: usize,
     /// The newest chunk that ends at or before `cluster_revision`.
     newest: Option<ChunkName>,
+    /// The revision after which the change log begins.
+    start: Option<i64>,
     /// The last recorded revision.
     recorded: Option<i64>,
 }
@@ -25,7 +27,8 @@ pub(super) struct ResumePoint {
     pub(super) chunk: Option<ChunkName>,
     /// The last recorded revision, if the cluster has been rolled back to an earlier one.
     pub(super) rolled_back_from: Option<i64>,
-    pub(super) has_backup: bool,
+    /// The revision after which the change log begins, or will begin.
+    pub(super) log_start: i64,
 }
 
 impl StoreScan {
@@ -37,6 +40,7 @@ impl StoreScan {
     pub(super) fn add(&mut self, name: ChunkName) {
         let end = |name: ChunkName| (name.last_complete(), name.after);
         self.chunks += 1;
+        self.start = Some(self.start.map_or(name.after, |start| start.min(name.after)));
         self.recorded = self.recorded.max(Some(name.last_complete()));
         if name.last_complete() <= self.cluster_revision && self.newest.is_none_or(|newest| end(newest) <= end(name)) {
             self.newest = Some(name);
@@ -44,10 +48,10 @@ impl StoreScan {
     }
 
     pub(super) fn resume_point(&self) -> ResumePoint {
-        let Self { cluster_revision, backup, chunks: _, newest: chunk, recorded } = *self;
+        let Self { cluster_revision, backup, chunks: _, newest: chunk, start, recorded } = *self;
         let rolled_back_from = recorded.filter(|done| *done > cluster_revision);
         let revision = chunk.map(|name| name.last_complete()).or(backup).unwrap_or(cluster_revision);
-        ResumePoint { revision, chunk, rolled_back_from, has_backup: backup.is_some() }
+        ResumePoint { revision, chunk, rolled_back_from, log_start: start.unwrap_or(revision).min(revision) }
     }
 }
 
@@ -81,7 +85,13 @@ mod tests {
         assert_eq!(resume_point(&[name(5, 9), name(1, 5)], Some(12), 20).revision, 9);
         assert_eq!(resume_point(&[], Some(12), 20).revision, 12);
         let resume_point = resume_point(&[], None, 20);
-        assert_eq!((resume_point.revision, resume_point.has_backup, resume_point.rolled_back_from), (20, false, None));
+        assert_eq!((resume_point.revision, resume_point.rolled_back_from), (20, None));
+    }
+
+    #[test]
+    fn log_begins_with_first_chunk_else_where_recording_starts() {
+        assert_eq!(resume_point(&[name(5, 9), name(3, 5)], Some(2), 20).log_start, 3);
+        assert_eq!([Some(12), None].map(|backup| resume_point(&[], backup, 20).log_start), [12, 20]);
     }
 
     #[test]

@@ -11,6 +11,8 @@ use serde::Serialize;
 
 use crate::monitor::{Monitor, register};
 
+const NO_BACKUP: &str = "there is no backup yet, and without one the recorded changes can't be restored";
+
 /// The recorder's progress, served as JSON at `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -25,6 +27,9 @@ pub struct Status {
     /// Why users, roles and the policy aren't being recorded. Keys still are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_trouble: Option<String>,
+    /// When the last search for a backup began, if it found none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_backup_at: Option<Timestamp>,
 }
 
 /// The end of the stored change log, which is contiguous from the last gap up to here.
@@ -70,10 +75,18 @@ pub(super) enum Component {
     Backup,
 }
 
+/// The revisions at which the change log and the backups must meet.
+#[derive(Default)]
+struct Base {
+    log_start: Option<i64>,
+    backup: Option<i64>,
+}
+
 /// The recorder's status and metrics. Clones share them.
 #[derive(Clone)]
 pub struct RecorderMonitor {
     status: Arc<Mutex<(Status, ComponentErrors)>>,
+    base: Arc<Mutex<Base>>,
     metrics: Arc<Metrics>,
 }
 
@@ -111,7 +124,7 @@ impl Default for RecorderMonitor {
             store_failures: register(&mut registry, "store_failures", "Writes to the store that failed"),
             registry,
         };
-        Self { status: Arc::default(), metrics: Arc::new(metrics) }
+        Self { status: Arc::default(), base: Arc::default(), metrics: Arc::new(metrics) }
     }
 }
 
@@ -154,6 +167,7 @@ impl RecorderMonitor {
     }
 
     pub(super) fn on_gap(&self, gap: Gap) {
+        tracing::error!(after = gap.after, resumed_at = gap.resumed_at, why = gap.why, "changes were not recorded");
         self.metrics.gaps.inc();
         self.update(|status| status.gap = Some(gap));
     }
@@ -179,6 +193,33 @@ impl RecorderMonitor {
         let is_any = !all.is_empty();
         state.0.trouble = is_any.then(|| all.join("; "));
         self.metrics.has_error.set(is_any.into());
+    }
+
+    /// `backup` is the revision of the newest backup.
+    pub(super) fn on_log_start(&self, revision: i64, backup: Option<i64>) {
+        self.base.lock().log_start = Some(revision);
+        self.check_base(backup);
+    }
+
+    pub(super) fn on_backup_search(&self, backup: Option<i64>, started: Timestamp) {
+        self.check_base(backup);
+        self.set_error(Component::Backup, backup.is_none().then(|| NO_BACKUP.to_owned()));
+        self.update(|status| status.no_backup_at = backup.is_none().then_some(started));
+    }
+
+    /// Reports a gap if the change log begins after the newest backup, which may have been uploading at that time.
+    fn check_base(&self, backup: Option<i64>) {
+        let mut base = self.base.lock();
+        base.backup = base.backup.max(backup);
+        if let Some((after, resumed_at)) = base.backup.zip(base.log_start).filter(|(backup, start)| backup < start)
+            && self.status().gap.is_none()
+        {
+            self.on_gap(Gap {
+                after,
+                resumed_at,
+                why: "the recorded changes begin after the newest backup".to_owned(),
+            });
+        }
     }
 
     /// Also logs the error if it is the first since a success, because it may last and is retried often.
