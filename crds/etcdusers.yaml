@@ -36,11 +36,11 @@ spec:
               resource revokes the access, and keeps the keys.
             properties:
               authentication:
-                description: How the application authenticates. Defaults to `Certificate`, or to `Password` if the cluster has no client TLS.
+                default: Certificate
+                description: How the application authenticates. A cluster without client TLS needs `Password`.
                 enum:
                 - Certificate
                 - Password
-                nullable: true
                 type: string
               clusterName:
                 description: Name of the EtcdCluster, which needs `auth.enabled`. Immutable.

@@ -1,5 +1,6 @@
 //! The controllers: watches that trigger reconciles.
 
+use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +36,8 @@ const CONCURRENCY: u16 = 16;
 /// Maximum retry delay after etcd rejects a step.
 const MAX_ETCD_RETRY_DELAY: Duration = Duration::from_secs(1);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
-/// How often to check whether a cluster's pending update may start.
-const ROLLOUT_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often to check the caches for a pending update that may start, and for schedules whose cluster has changed.
+const TRIGGER_INTERVAL: Duration = Duration::from_secs(2);
 /// How often to report undecodable objects and failing watches.
 const FAULT_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Events within this period are coalesced into one reconcile.
@@ -111,6 +112,7 @@ pub async fn run(
     let schedule_loop = Controller::for_stream(schedule_events, schedules)
         .with_config(config())
         .watches_stream(scheduled_backup_events, |backup: EtcdBackup| ref_from_label(&backup, label::SCHEDULE))
+        .reconcile_on(schedule_triggers(context.clone()))
         .graceful_shutdown_on(stop.clone())
         .run(|object, context| no_panic(reconcile::schedule::reconcile(object, context)), error_policy, context.clone())
         .for_each(log_failure);
@@ -134,7 +136,7 @@ pub async fn run(
 /// Yields clusters whose rolling update waits for other clusters, whenever the reason for waiting changes or goes away.
 /// Each yielded cluster is reconciled.
 fn rollout_triggers(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdCluster>> {
-    stream::repeat(()).then(|()| tokio::time::sleep(ROLLOUT_POLL_INTERVAL)).flat_map(move |()| {
+    stream::repeat(()).then(|()| tokio::time::sleep(TRIGGER_INTERVAL)).flat_map(move |()| {
         let fleet = context.fleet();
         stream::iter(
             context
@@ -144,6 +146,19 @@ fn rollout_triggers(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdC
                 .map(ObjectRef::from_obj)
                 .collect::<Vec<_>>(),
         )
+    })
+}
+
+/// Yields schedules whose cluster was created, edited, restored or deleted. It may need a backup at once.
+fn schedule_triggers(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdBackupSchedule>> {
+    let mut known = HashSet::new();
+    stream::repeat(()).then(|()| tokio::time::sleep(TRIGGER_INTERVAL)).flat_map(move |()| {
+        let with_cluster = |schedule: Arc<EtcdBackupSchedule>| {
+            let cluster = context.cluster(&schedule.namespace().unwrap_or_default(), &schedule.spec.cluster_name);
+            (ObjectRef::from_obj(&*schedule), cluster.map(|one| (one.uid(), one.metadata.generation, one.formed_id())))
+        };
+        let before = std::mem::replace(&mut known, context.schedules.state().into_iter().map(with_cluster).collect());
+        stream::iter(Vec::from_iter(known.difference(&before).map(|(schedule, _)| schedule.clone())))
     })
 }
 

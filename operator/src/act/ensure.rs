@@ -172,7 +172,7 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     }
     let owners = desired::volume::owners(&world.cluster);
     let mut wanted = desired::volume::annotations(&world.cluster, &member.object);
-    if desired::requested_storage::needs_new_pvc(&world.cluster.spec.storage, volume) {
+    if desired::requested_storage::needs_new_pvc(&world.cluster, volume) {
         wanted.remove(label::REQUESTED_STORAGE);
     }
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));

@@ -89,6 +89,8 @@ pub struct CertReconciler<'a> {
     pub cluster: &'a EtcdCluster,
     /// Running members.
     pub members: &'a [MemberEndpoint],
+    /// Whether a member has joined the cluster.
+    pub has_served: bool,
     pub now: Timestamp,
     /// Whether the cluster was read from the API server rather than the cache. Only then are members probed and Secrets
     /// written.
@@ -154,7 +156,10 @@ impl CertReconciler<'_> {
         if let Some(name) = contents::unowned_secret(self.cluster, secrets) {
             return Err(Error::NotOwned(name));
         }
-        let grace = SignedDuration::from_secs(self.cluster.spec.tls.client_grace_seconds);
+        let is_shared = self.cluster.is_joining() && self.has_served;
+        // Before a member of a join has served, its CA may be a mistake, and has no clients.
+        let is_unused = self.cluster.is_joining() && !is_shared;
+        let grace = SignedDuration::from_secs(if is_unused { 0 } else { self.cluster.spec.tls.client_grace_seconds });
         let mut passed = None;
         for _ in 0..MAX_STEPS {
             let wanted = self.wanted(secrets).await?;
@@ -162,6 +167,12 @@ impl CertReconciler<'_> {
                 .iter()
                 .filter_map(|entry| Some((entry.secret.clone(), tls_secret::read(find(secrets, &entry.secret)?).ok()?)))
                 .collect();
+            let replaces_ca =
+                |one: &&DesiredSecret| tls_secrets.get(&one.secret).is_some_and(|old| one.replaces_ca(old));
+            if let Some(DesiredSecret { secret, .. }) = wanted.iter().find(replaces_ca).filter(|_| is_shared) {
+                let why = "the old members of bootstrap.join need it; undo the change, or wait for the cutover";
+                return Err(Error::Unusable(format!("Secret {secret} keeps its CA, because {why}")));
+            }
             let states: Vec<_> =
                 wanted.iter().map(|entry| entry.state(tls_secrets.get(&entry.secret), self.now)).collect();
             let changed = wanted.iter().filter_map(|entry| trust_changed_at(find(secrets, &entry.secret)?)).max();

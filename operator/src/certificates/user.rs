@@ -26,6 +26,12 @@ impl UserIssuer {
         Some(Self { cluster, ca, client })
     }
 
+    /// Returns whether a user's Secret has none of the cluster's CAs, as after the cluster was recreated.
+    pub fn is_unknown_to(&self, found: &Secret) -> bool {
+        let known = tls_secret::read(found).map(|found| found.ca_bundle.fingerprints()).unwrap_or_default();
+        !self.client.ca_bundle.fingerprints().iter().any(|ca| known.contains(ca))
+    }
+
     /// Returns `ca.crt`, `tls.crt` and `tls.key`. The certificate in `found` is kept while it is right.
     pub fn files(
         &self,
@@ -84,5 +90,12 @@ mod tests {
             let files = issuer(ca, client_ca).files(Some(&secret(first.clone())), user, then).unwrap();
             assert_eq!(files[1] == first[1], is_kept, "{user:?} {days}");
         }
+    }
+
+    #[test]
+    fn ca_of_recreated_cluster_is_unknown_to_existing_secret() {
+        let [old, new] = [(); 2].map(|()| issue::ca("a", Timestamp::now()).unwrap());
+        let found = secret(issuer(&old, &old).files(None, Some("u"), Timestamp::now()).unwrap());
+        assert_eq!([&old, &new].map(|ca| issuer(ca, ca).is_unknown_to(&found)), [false, true]);
     }
 }

@@ -60,12 +60,14 @@ pub const TAKEOVER_FINALIZE: &str = "quorate.io/takeover-finalize";
 pub const TAKEOVER_REVERT_IMAGE: &str = "quorate.io/takeover-revert-image";
 /// Annotation on the pods of a recorder or mirror: hash of the versions of the Secrets that they read at startup.
 pub const SECRET_VERSIONS: &str = "quorate.io/secret-versions";
-/// Annotation on members' PVCs: the StorageClass and size in the spec that the PVC last matched.
+/// Annotation on members' PVCs: the uid, StorageClass and size of the EtcdCluster that the PVC last matched.
 pub const REQUESTED_STORAGE: &str = "quorate.io/requested-storage";
 /// Annotation on PVCs and Secrets: the labels and annotations that they have from `spec.inheritedMetadata`.
 pub const INHERITED: &str = "quorate.io/inherited";
 /// Annotation on the pod of the first member: hash of the `bootstrap.auto` that it was built from.
 pub const AUTO_BOOTSTRAP: &str = "quorate.io/auto-bootstrap";
+/// Annotation on the pod of the first member: it has a PVC or a service account only to fetch a backup.
+pub const RESTART_AFTER_FETCH: &str = "quorate.io/restart-after-fetch";
 /// Annotation on members' pods: time of the last resize in place.
 pub const RESIZED_AT: &str = "quorate.io/resized-at";
 /// Annotation on members' pods: like [`INTENT`], but without the server's resources.

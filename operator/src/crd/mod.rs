@@ -222,7 +222,7 @@ mod tests {
             (json!({"cutOver": true}), "cutOver needs bootstrap.migrate"),
             (
                 json!({"bootstrap": {"volumes": {}, "restore": {"backupName": "b"}}}),
-                "give one of spanning, restore, migrate, volumes and auto",
+                "give one of spanning, restore, migrate, volumes, auto and join",
             ),
             (
                 json!({"bootstrap": {"volumes": {}}, "storage": {"medium": "Memory"}}),

@@ -15,6 +15,8 @@ pub const BACKED_UP: &str = "BackedUp";
 pub const RECORDING: &str = "Recording";
 /// Condition: the newest state that can be restored is as recent as the schedule promises.
 pub const RECOVERY_POINT_MET: &str = "RecoveryPointMet";
+/// Condition: the cluster's `bootstrap.auto` can read what one of its schedules writes.
+pub const AUTO_RESTORABLE: &str = "AutoRestorable";
 
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConcurrencyPolicy {

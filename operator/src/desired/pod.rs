@@ -108,6 +108,9 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     if member.spec.begins == Begins::Forming
         && let Some((command, worker)) = origin::fetch_command(params.bootstrap_source, cluster, member)
     {
+        if fetch::needs_restart(cluster, params.bootstrap_source) {
+            pod.annotations_mut().insert(label::RESTART_AFTER_FETCH.to_owned(), "true".to_owned());
+        }
         fetch::add_init_container(&mut pod, command, worker, params.worker_image);
     }
     pod

@@ -1,7 +1,7 @@
 //! Tells an edit of `spec.storage` from a PVC that differs for another reason.
 //!
 //! Users expand PVCs by hand, and Velero maps StorageClasses. Neither may replace a member. So each PVC has an
-//! annotation with the spec that it last matched.
+//! annotation with the spec that it last matched, and that spec's EtcdCluster: a later one may start from the PVC.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -11,24 +11,27 @@ use serde_json::json;
 use super::quantity;
 use crate::crd::label;
 use crate::crd::storage::Storage;
+use crate::crd::v1alpha1::EtcdCluster;
 
 /// Returns the value of the annotation [`label::REQUESTED_STORAGE`].
-pub fn annotation(storage: &Storage) -> String {
-    json!([storage.storage_class_name, storage.size]).to_string()
+pub fn annotation(cluster: &EtcdCluster) -> String {
+    json!([cluster.uid(), cluster.spec.storage.storage_class_name, cluster.spec.storage.size]).to_string()
 }
 
 /// Returns whether the spec was edited to a class or size that this PVC can't get.
-pub fn needs_new_pvc(storage: &Storage, pvc: &PersistentVolumeClaim) -> bool {
+pub fn needs_new_pvc(cluster: &EtcdCluster, pvc: &PersistentVolumeClaim) -> bool {
     let matched = pvc.annotations().get(label::REQUESTED_STORAGE).and_then(|text| serde_json::from_str(text).ok());
-    let Some::<(Option<String>, Quantity)>((class, size)) = matched else { return false };
+    let own = matched.filter(|(uid, _, _): &(Option<String>, Option<String>, Quantity)| *uid == cluster.metadata.uid);
+    let (Some((_, class, size)), storage) = (own, &cluster.spec.storage) else { return false };
     class != storage.storage_class_name && class_of(pvc) != storage.storage_class_name.as_ref()
         || is_too_large(storage, pvc) && quantity::bytes(&size) > quantity::bytes(&storage.size)
 }
 
 /// Returns whether the PVC stays although it has another class than the spec names, or is too large.
-pub fn is_kept(storage: &Storage, pvc: &PersistentVolumeClaim) -> bool {
+pub fn is_kept(cluster: &EtcdCluster, pvc: &PersistentVolumeClaim) -> bool {
+    let storage = &cluster.spec.storage;
     let is_other_class = storage.storage_class_name.as_ref().is_some_and(|class| Some(class) != class_of(pvc));
-    (is_other_class || is_too_large(storage, pvc)) && !needs_new_pvc(storage, pvc)
+    (is_other_class || is_too_large(storage, pvc)) && !needs_new_pvc(cluster, pvc)
 }
 
 fn class_of(pvc: &PersistentVolumeClaim) -> Option<&String> {
@@ -49,8 +52,9 @@ mod tests {
 
     #[test]
     fn only_an_edit_needs_a_new_pvc() {
-        let storage = |class: &str, size: &str| {
-            serde_json::from_value::<Storage>(json!({"storageClassName": class, "size": size})).unwrap()
+        let cluster = |uid: &str, (class, size): (&str, &str)| {
+            let spec = json!({"storage": {"storageClassName": class, "size": size}});
+            serde_json::from_value::<EtcdCluster>(json!({"metadata": {"uid": uid}, "spec": spec})).unwrap()
         };
         for case @ (before, after, (class, request, capacity), expected) in [
             (("a", "8Gi"), ("b", "8Gi"), ("a", "8Gi", "8Gi"), true),
@@ -60,12 +64,13 @@ mod tests {
             (("a", "16Gi"), ("a", "8Gi"), ("a", "16Gi", "8Gi"), false),
         ] {
             let pvc = json!({
-                "metadata": {"annotations": {label::REQUESTED_STORAGE: annotation(&storage(before.0, before.1))}},
+                "metadata": {"annotations": {label::REQUESTED_STORAGE: annotation(&cluster("same", before))}},
                 "spec": {"storageClassName": class, "resources": {"requests": {"storage": request}}},
                 "status": {"capacity": {"storage": capacity}},
             });
-            let found = needs_new_pvc(&storage(after.0, after.1), &serde_json::from_value(pvc).unwrap());
-            assert_eq!(found, expected, "{case:?}");
+            let pvc = serde_json::from_value(pvc).unwrap();
+            let found = ["same", "recreated"].map(|uid| needs_new_pvc(&cluster(uid, after), &pvc));
+            assert_eq!(found, [expected, false], "{case:?}");
         }
     }
 }

@@ -6,10 +6,9 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-use super::auth::is_plaintext;
 use super::{name, owned_by};
 use crate::crd::label;
-use crate::crd::v1alpha1::{Authentication, EtcdCluster, EtcdUser};
+use crate::crd::v1alpha1::EtcdUser;
 
 /// Begins the names of the users and roles of EtcdUsers. The operator deletes any that has no resource, as after a
 /// restore.
@@ -26,11 +25,6 @@ pub fn account(user: &EtcdUser) -> String {
     let (namespace, uid) = (user.namespace().unwrap_or_default(), name::short_uid(user));
     let start = format!("{ACCOUNT_PREFIX}{namespace}/{}", user.name_any());
     format!("{}/{uid}", name::shortened(&start, MAX_ACCOUNT_LEN - uid.len() - 1))
-}
-
-pub fn authentication(user: &EtcdUser, cluster: &EtcdCluster) -> Authentication {
-    let default = if is_plaintext(cluster) { Authentication::Password } else { Authentication::Certificate };
-    user.spec.authentication.unwrap_or(default)
 }
 
 pub fn secret(user: &EtcdUser, data: BTreeMap<&str, String>) -> Secret {

@@ -68,7 +68,7 @@ pub fn annotations(cluster: &EtcdCluster, member: &EtcdMember) -> BTreeMap<Strin
     let pairs = [
         ("argocd.argoproj.io/sync-options", Some("Prune=false".to_owned())),
         (label::DATA_OF, member.spec.incarnation.clone().or_else(|| cluster.uid())),
-        (label::REQUESTED_STORAGE, Some(requested_storage::annotation(&cluster.spec.storage))),
+        (label::REQUESTED_STORAGE, Some(requested_storage::annotation(cluster))),
     ];
     pairs.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
 }

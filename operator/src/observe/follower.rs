@@ -31,6 +31,7 @@ pub struct RecorderReport {
     pub gap: Option<Gap>,
     pub trouble: Option<String>,
     pub access_trouble: Option<String>,
+    pub no_backup_at: Option<jiff::Timestamp>,
 }
 
 /// The last revision that the recorder has uploaded, and its time.

@@ -123,9 +123,12 @@ pub fn current_exit_message(pod: &Pod) -> Option<String> {
     terminated.message.as_deref().filter(|_| terminated.exit_code < 128).map(secret::urls)
 }
 
-/// Returns whether the server is down because its disk is full.
+/// Returns whether the server is down because its disk is full, or too small for its initial data.
 pub fn is_disk_full(pod: &Pod) -> bool {
-    !is_running(pod) && last_exit_message(pod).is_some_and(|output| reports_disk_full(&output))
+    let fetch_failure = || fetch_message(pod).and_then(|message| job::parse_failure(&message));
+    !is_running(pod)
+        && (last_exit_message(pod).is_some_and(|output| reports_disk_full(&output))
+            || fetch_failure().is_some_and(|failure| failure.reason == "NoSpace"))
 }
 
 /// Returns whether a termination message reports ENOSPC. Go and Rust capitalize that error differently.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use kube::ResourceExt;
 use quorate_format::prefix_end;
+use quorate_proto::policy::GetResponse;
 
 use super::auth::{self, DeclaredAccounts};
 use super::readiness::{self, Readiness};
@@ -110,7 +111,7 @@ fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser) -> Option
     if cluster.spec.spanning().is_some() {
         return refuse("Spanning", "a spanning cluster has no EtcdUsers: declare the user in its spec.auth.users");
     }
-    match (tls.client.mode, desired::user::authentication(user, cluster)) {
+    match (tls.client.mode, user.spec.authentication) {
         (Mode::Disabled, Authentication::Certificate) => {
             refuse("TLSUnsupported", "the cluster has no client TLS: set spec.authentication to Password")
         }
@@ -194,6 +195,13 @@ pub fn add_rules<'a>(rules: &mut Rules, users: impl IntoIterator<Item = &'a Etcd
             rules.user_limits.push(UserLimit { user: name, reads_per_second, writes_per_second, max_expensive_ranges });
         }
     }
+}
+
+/// Returns the users in the policy whose EtcdUser is gone. A restore brings back their limits.
+pub fn stale_limits(admitted: &[Admitted], found: &GetResponse) -> BTreeSet<String> {
+    let accounts = BTreeSet::from_iter(admitted.iter().map(|one| desired::user::account(&one.user)));
+    let users = found.user_limits.iter().map(|rule| &rule.user);
+    users.filter(|user| user.starts_with(desired::user::ACCOUNT_PREFIX) && !accounts.contains(*user)).cloned().collect()
 }
 
 /// A refusal is never `Stalled`, because another resource in the same `kubectl apply` may end it.
@@ -287,5 +295,14 @@ mod tests {
         assert_eq!(desired::user::account(&user("a", "a/")), "etcduser/a/u/12345678");
         let long = desired::user::account(&user(&"n".repeat(63), "a/"));
         assert!(long.len() == 64 && long.ends_with("/12345678"), "{long}");
+    }
+
+    #[test]
+    fn only_limits_of_deleted_etcdusers_are_stale() {
+        let limit = |user: &str| quorate_proto::policy::UserLimit { user: user.into(), ..Default::default() };
+        let user_limits = ["etcduser/a/u/12345678", "etcduser/a/u/earlier", "other"].map(limit).into();
+        let admitted = [Admitted { user: user("a", "a/"), password: Password::None }];
+        let stale = stale_limits(&admitted, &GetResponse { user_limits, ..Default::default() });
+        assert_eq!(Vec::from_iter(stale), ["etcduser/a/u/earlier"]);
     }
 }

@@ -42,7 +42,7 @@ pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
 /// Returns a warning if PVCs differ from `spec.storage`, and no edit is known to have caused that.
 fn kept_pvcs(world: &World) -> Option<String> {
     let pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
-    let kept = pvcs.filter(|pvc| requested_storage::is_kept(&world.cluster.spec.storage, pvc));
+    let kept = pvcs.filter(|pvc| requested_storage::is_kept(&world.cluster, pvc));
     let names = kept.map(ResourceExt::name_any).collect::<Vec<_>>().join(", ");
     (!names.is_empty()).then(|| {
         format!("the PVCs {names} have another class or a larger size than spec.storage; delete one to have its member replaced")

@@ -283,8 +283,15 @@ async fn observe(
     let targets = observe::kubernetes::targets(&members);
     let issued = if bypass_cache && !cluster.spec.paused { apply_certificates(cluster, context).await } else { Ok(()) };
     let mut secrets = context.secrets.get(&context.client, cluster, bypass_cache).await?;
-    let rotator =
-        rotation::CertReconciler { client: &context.client, cluster, members: &targets, now, is_fresh: bypass_cache };
+    let has_served = !members.iter().all(pods::may_start_empty);
+    let rotator = rotation::CertReconciler {
+        client: &context.client,
+        cluster,
+        members: &targets,
+        has_served,
+        now,
+        is_fresh: bypass_cache,
+    };
     let certificates = match (rotator.update(&mut secrets).await, issued) {
         (Ok(certificates), Ok(())) => certificates,
         // Applying the cert-manager Certificates failed. Report the error and continue with the current certificates.

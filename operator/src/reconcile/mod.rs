@@ -171,7 +171,7 @@ impl Context {
         self.clusters.get(&reference).filter(|cluster| crate::plan::user::belongs_to(cluster, user))
     }
 
-    fn cluster(&self, namespace: &str, name: &str) -> Option<Arc<EtcdCluster>> {
+    pub fn cluster(&self, namespace: &str, name: &str) -> Option<Arc<EtcdCluster>> {
         find(&self.clusters, namespace, name)
     }
 }

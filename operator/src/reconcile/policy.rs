@@ -114,7 +114,9 @@ async fn sync(world: &World, users: &Users, client: &Client, context: &Context) 
             zones.insert(member.name(), zone::read(&context.client, member.pod.as_ref()).await);
         }
     }
-    let PolicyDecision { changes, managed } = policy::next(&rules, &zones, &recorded, &found);
+    let mut before = recorded.clone();
+    before.user_limits.extend(users.admitted.iter().flat_map(|admitted| plan::user::stale_limits(admitted, &found)));
+    let PolicyDecision { changes, managed } = policy::next(&rules, &zones, &before, &found);
     if !changes.is_empty() {
         let intended = policy::write_ahead(&recorded, &managed);
         record(&cluster, &recorded, &intended, context).await?;

@@ -104,7 +104,7 @@ pub async fn admit(world: &World, context: &Context) -> kube::Result<Users> {
             let password = check_secret(user, world, issuer.as_ref(), inputs, context).await.unwrap_or_else(|error| {
                 let reason = if matches!(error, Error::ClusterNotReady) { PENDING } else { "SecretRefused" };
                 refusal = Some(Refusal { reason, message: act::format_error(&error) });
-                match desired::user::authentication(user, cluster) {
+                match user.spec.authentication {
                     Authentication::Certificate => Password::None,
                     Authentication::Password => Password::Missing(reason.to_owned()),
                 }
@@ -153,10 +153,11 @@ async fn sync_secret(
     }
     let found = found.filter(is_owned);
     // Until then, any certificate of the CA gives full access.
-    if found.is_none() && !has_enabled_auth(cluster) {
+    let is_first = found.as_ref().is_none_or(|found| issuer.is_some_and(|issuer| issuer.is_unknown_to(found)));
+    if is_first && !has_enabled_auth(cluster) {
         return Err(Error::ClusterNotReady);
     }
-    let password = (desired::user::authentication(user, cluster) == Authentication::Password).then(|| {
+    let password = (user.spec.authentication == Authentication::Password).then(|| {
         let kept = read_password(found.as_slice(), &user.secret_name(), PASSWORD).into_text();
         kept.map(|kept| kept.0).filter(|kept| kept.len() <= MAX_PASSWORD_BYTES).unwrap_or_else(random_password)
     });

@@ -556,6 +556,19 @@ spec:
             description: State of a backup schedule.
             nullable: true
             properties:
+              backedUpClusterId:
+                description: ID of the cluster in `lastSuccess`.
+                nullable: true
+                type: string
+              backedUpStoreHash:
+                description: Hash of the store and the recipients of `lastSuccess`.
+                nullable: true
+                type: string
+              backupNeededSince:
+                description: Since when the store lacks a backup of this cluster with these recipients.
+                format: date-time
+                nullable: true
+                type: string
               backups:
                 default: 0
                 description: Number of backups in the store.
@@ -771,7 +784,7 @@ spec:
                 - started
                 type: object
               settingsHash:
-                description: Hash of the spec's and the Secrets' versions. If it changes after a failure, a backup starts at once.
+                description: Hash of the spec's and the Secrets' versions, and of the cluster's ID. If it changes after a failure, a backup starts at once.
                 nullable: true
                 type: string
               storedSize:

@@ -5392,7 +5392,7 @@ spec:
                 nullable: true
                 type: string
               join:
-                description: Progress of `bootstrap.join`.
+                description: Progress of `bootstrap.join`. It stays when `bootstrap` is removed.
                 nullable: true
                 properties:
                   oldMembers:

@@ -67,8 +67,16 @@ async fn count(env: &OperatorEnv, prefix: &'static str) -> i64 {
 
 pub async fn same_manifests_bring_cluster_back_from_pvcs_and_from_store(env: &mut OperatorEnv) {
     let namespace = Namespace::of(env);
+    // Without a recorder, a schedule doesn't poll.
+    let mut other = json!({"clusterName": "sample", "store": bucket::store(), "schedule": "0 0 29 2 *"});
+    other["store"]["prefix"] = json!("$(NAMESPACE)/other");
+    namespace.add("EtcdBackupSchedule", "other", other).await;
     apply_manifests(env).await;
     let empty = wait_until_protected(namespace).await;
+    let is_met = |other: &Value| {
+        ["RecoveryPointMet", "AutoRestorable"].map(|type_| condition(other, type_)["status"] == "True") == [true; 2]
+    };
+    namespace.until("the other schedule's backup", "etcdbackupschedules/other", is_met).await;
     assert!(empty["status"]["restored"].is_null(), "{empty:#}");
     let first = delete_under_writer(env, "first/").await;
 

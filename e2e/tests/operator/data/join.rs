@@ -127,6 +127,12 @@ async fn release_of_chart_with_default_authentication_is_adopted_as_documented()
     assert!(text(&status["message"]).contains("JWT"), "{status:#}");
     env.apply(&manifest).await.unwrap();
     env.until("new", "the new members", |status| status["join"]["phase"] == "Joined").await.unwrap();
+    let status = Namespace::of(&env).status("new").await;
+    assert!(status.contains("Joined, with the old members db-etcd-"), "{status}");
+    env.kubectl(&["annotate", "etcdcluster/new", "quorate.io/rotate-ca=1"]).await.unwrap().success().unwrap();
+    env.until("new", "the old CA", |status| condition_fields(status, "TLSReady").2.contains("keeps its CA"))
+        .await
+        .unwrap();
     env.patch_spec("new", json!({"cutOver": true})).await.unwrap();
     env.until("new", "the cutover", |status| status["join"]["phase"] == "Done").await.unwrap();
     env.kubernetes.helm(&["uninstall", "db"]).await.unwrap().success().unwrap();

@@ -361,7 +361,7 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<MigrationStatus>,
 
-    /// Progress of `bootstrap.join`.
+    /// Progress of `bootstrap.join`. It stays when `bootstrap` is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinStatus>,
 

@@ -192,7 +192,19 @@ pub struct EtcdBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_point: Option<Time>,
 
-    /// Hash of the spec's and the Secrets' versions. If it changes after a failure, a backup starts at once.
+    /// ID of the cluster in `lastSuccess`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backed_up_cluster_id: Option<String>,
+
+    /// Hash of the store and the recipients of `lastSuccess`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backed_up_store_hash: Option<String>,
+
+    /// Since when the store lacks a backup of this cluster with these recipients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_needed_since: Option<Time>,
+
+    /// Hash of the spec's and the Secrets' versions, and of the cluster's ID. If it changes after a failure, a backup starts at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_hash: Option<String>,
 

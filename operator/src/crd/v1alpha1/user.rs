@@ -51,9 +51,9 @@ pub struct EtcdUserSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<UserLimits>,
 
-    /// How the application authenticates. Defaults to `Certificate`, or to `Password` if the cluster has no client TLS.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authentication: Option<Authentication>,
+    /// How the application authenticates. A cluster without client TLS needs `Password`.
+    #[serde(default)]
+    pub authentication: Authentication,
 
     /// Name of the Secret to create. Defaults to the name of this resource. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -126,9 +126,10 @@ pub struct UserLimits {
     pub max_expensive_ranges: Option<i32>,
 }
 
-#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Authentication {
     /// A client certificate, which the operator renews.
+    #[default]
     Certificate,
     /// A generated password. With client TLS, the Secret also has a certificate that names no user.
     Password,

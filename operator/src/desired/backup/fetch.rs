@@ -8,9 +8,11 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
+use super::origin::BootstrapSource;
 use super::worker::{BackupCommand, CONTAINER};
 use crate::crd::label;
 use crate::crd::store::Worker;
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::member;
 
 /// Prefix of the operator's own annotations.
@@ -30,6 +32,15 @@ pub fn add_init_container(pod: &mut Pod, command: BackupCommand, worker: Worker,
     insert_missing(spec.node_selector.get_or_insert_default(), worker.node_selector);
     spec.tolerations.get_or_insert_default().extend(worker.tolerations);
     spec.priority_class_name = spec.priority_class_name.take().or(worker.priority_class_name);
+}
+
+/// Returns whether the first member must restart once it has its data. Otherwise it would keep the worker's service
+/// account, or the store's PVC from the backup pods. The cluster of a restore drill is soon deleted anyway.
+pub fn needs_restart(cluster: &EtcdCluster, from: &BootstrapSource) -> bool {
+    let BootstrapSource::Backup(source) = from else { return false };
+    let account = &source.worker.service_account_name;
+    let has_other_account = account.is_some() && *account != cluster.spec.pod_template.service_account_name;
+    (source.store.volume.is_some() || has_other_account) && !cluster.labels().contains_key(label::SCHEDULE)
 }
 
 fn insert_missing(pairs: &mut BTreeMap<String, String>, more: BTreeMap<String, String>) {

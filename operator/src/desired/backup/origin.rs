@@ -205,6 +205,7 @@ pub fn fetch_command(
             if source.bump_revision > 0 {
                 command.flag("bump-revision", source.bump_revision);
                 command.arguments.push("--mark-compacted".to_owned());
+                command.arguments.extend(source.snapshot.is_none().then(|| "--bump-above-store".to_owned()));
             }
             (command, source.worker.clone())
         }

@@ -59,6 +59,7 @@ pub struct ClusterView {
     pub errors: Vec<String>,
     /// Whether the operator's login has returned a JWT. `None` without a token.
     pub has_jwt: Option<bool>,
+    pub is_password_wrong: bool,
 }
 
 /// An entry of the member list.

@@ -10,6 +10,7 @@ use super::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, Pr
 use super::login::{Login, RootPasswords};
 use super::scrape;
 use crate::etcd_client::{Client, Error, MemberEndpoint, Token};
+use crate::kubernetes::api_error::format_error;
 
 /// Open connections to the members that responded, with their member ids.
 #[derive(Debug, Default)]
@@ -61,7 +62,7 @@ pub async fn probe_cluster(
                     Err(error) => errors.push(error.to_string()),
                 }
             }
-            Err(error) => view.errors.push(error.to_string()),
+            Err(error) => view.errors.push(format_error(&error)),
         }
     }
     let Some(list) = list else {
@@ -78,6 +79,7 @@ pub async fn probe_cluster(
     view.cluster_id = list.header.map(|header| header.cluster_id).unwrap_or_default();
     // A JWT has three parts, and a simple token has two.
     view.has_jwt = connections.login.token().map(|token| token.as_bytes().split(|byte| *byte == b'.').count() == 3);
+    view.is_password_wrong = matches!(connections.login, Login::Rejected);
     let entries = list.members.into_iter().map(|member| MemberEntry {
         id: member.id,
         name: member.name,

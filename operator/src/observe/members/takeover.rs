@@ -9,7 +9,7 @@ use crate::observe::Member;
 
 /// Sets `server` in the status of each of `members` that responds.
 pub async fn probe(cluster: &EtcdCluster, members: &[Member], etcd: &mut EtcdState, connections: &Connections) {
-    if cluster.takeover().is_none() && cluster.spec.join().is_none() {
+    if cluster.takeover().is_none() && cluster.status.as_ref().is_none_or(|status| status.join.is_none()) {
         return;
     }
     let statuses = match etcd {

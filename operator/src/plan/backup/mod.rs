@@ -1,6 +1,7 @@
 //! Plans the next action for an `EtcdBackup`. [`schedule`] plans for an `EtcdBackupSchedule`, and [`drill`] for its
 //! restore drills.
 
+pub mod auto_bootstrap;
 pub mod drill;
 pub mod recovery_point;
 pub mod schedule;

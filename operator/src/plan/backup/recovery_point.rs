@@ -38,7 +38,12 @@ pub fn deadline(schedule: &EtcdBackupSchedule, status: &EtcdBackupScheduleStatus
     let is_pending = status.consecutive_failures == 0 && status.phase != Some(Phase::Suspended);
     let after = |time: Timestamp, duration| time.saturating_add(duration).unwrap_or(time);
     let backup = if is_pending { after(due, SignedDuration::from_secs(spec.deadline_seconds)) } else { due };
-    // The first backup has its own deadline.
+    if let Some(needed) = &status.backup_needed_since {
+        let may_take_long = last.is_none() || spec.recorder.is_none() || status.phase == Some(Phase::Running);
+        let allowed = if may_take_long { SignedDuration::from_secs(spec.deadline_seconds) } else { RECORDER_TOLERANCE };
+        return backup.min(after(needed.0, allowed));
+    }
+    // Without a recovery point, only the backup has a deadline.
     let recorder = spec.recorder.as_ref().filter(|_| !spec.suspend).zip(status.recovery_point.as_ref());
     // A recorder that was just added, or resumed, has the same time to start.
     let recording = status.conditions.iter().find(|one| one.type_ == RECORDING && one.status != "False");
@@ -113,6 +118,7 @@ mod tests {
             (json!({}), json!({}), "06:00:00"),
             (json!({"immediate": true, "deadlineSeconds": 60}), json!({}), "04:31:00"),
             (json!({"recorder": {}}), json!({}), "05:30:00"),
+            (json!({}), json!({"backupNeededSince": "2026-11-28T04:31:00Z"}), "05:31:00"),
             (json!({"schedule": "61 * * * *"}), json!({}), "04:30:00"),
             (json!({}), json!({"lastSuccess": backed_up}), "07:00:00"),
             (

@@ -158,8 +158,10 @@ fn without_view(world: &World, failure: &ProbeFailure) -> Decision {
         return decision;
     }
     if world.cluster_id().is_none() {
-        let waiting = scale_up::bootstrap_spanning(world).or_else(|| from_pvcs::wait(world, &why));
-        return waiting.unwrap_or_else(|| scale_up::await_first_member(world, &why));
+        return scale_up::bootstrap_spanning(world)
+            .or_else(|| from_pvcs::wait(world, &why))
+            .or_else(|| volume::expand_before_bootstrap(world))
+            .unwrap_or_else(|| scale_up::await_first_member(world, &why));
     }
     if let Some(decision) = quorum_loss::next(world, &failure.statuses) {
         return decision;
@@ -195,7 +197,6 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
         .waiting();
     }
     let steps = [
-        join::check,
         mark_joined,
         migrate::cut_over,
         quorum_loss::clear_force_new_cluster,
@@ -210,6 +211,7 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
         scale_up::add_learner,
         replace::mark_failed_member,
         deleted_pvc::replace,
+        join::check,
         replacement::next,
         scale_down::mark_surplus,
         scale_up::create_member,

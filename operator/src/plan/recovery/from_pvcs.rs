@@ -162,6 +162,8 @@ pub fn wait(world: &World, why: &str) -> Option<Decision> {
     let mut message = format!("waiting for a quorum of the earlier members{why}");
     if cluster_ids(world).len() > 1 {
         message += &format!(". Their PVCs have the data of different clusters. {CHOOSE_PVCS_ADVICE}");
+    } else if world.cluster.spec.auto_bootstrap().is_some() {
+        message += ". If their volumes are lost, delete this EtcdCluster, then its PVCs, and create it again";
     }
     Some(bootstrapping(message).waiting())
 }

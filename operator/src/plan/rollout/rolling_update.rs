@@ -4,10 +4,12 @@
 //! While peer TLS is switched on or off, a member whose peer URL has just changed restarts first. Until then, no peer
 //! can open a new connection to it.
 
+use kube::ResourceExt;
+
 use super::{canary, resize, update};
 use crate::crd::condition::{self, Reason};
 use crate::crd::label;
-use crate::crd::member::Leaves;
+use crate::crd::member::{Begins, Leaves};
 use crate::crd::status::Phase;
 use crate::crd::v1alpha1::EtcdClusterStatus;
 use crate::desired::pod::auto_bootstrap_hash;
@@ -45,6 +47,14 @@ fn is_outdated(world: &World, member: &Member) -> bool {
     volume::needs_restart(member, world.now)
         || resize::has_failed(world, member)
         || has_stale_spec(world, member) && !update::defers_restarts(world)
+        || has_finished_fetching(world, member)
+}
+
+/// Returns whether the pod holds a PVC or a service account that only its fetch container needed.
+fn has_finished_fetching(world: &World, member: &Member) -> bool {
+    let pod = member.pod.as_ref().filter(|pod| !pod::is_terminating(pod) && world.has_volumes());
+    member.object.spec.begins == Begins::Joined
+        && pod.is_some_and(|pod| pod.annotations().contains_key(label::RESTART_AFTER_FETCH))
 }
 
 /// Returns whether this member already has the new spec while others don't. If it crashes, the new spec may be the
@@ -185,11 +195,14 @@ mod tests {
 
     use crate::crd::condition::Reason;
     use crate::crd::label;
+    use crate::crd::member::Begins;
     use crate::crd::status::Phase;
     use crate::crd::storage::Medium;
+    use crate::desired::backup::origin::{BootstrapSource, RestoreSource};
     use crate::observe::{EtcdState, World, pod};
     use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
+    use crate::plan::membership::pods;
     use crate::plan::next;
     use crate::plan::rollout::version;
     use crate::plan::step::Step;
@@ -204,6 +217,26 @@ mod tests {
 
     fn images(sim: &Sim) -> BTreeSet<String> {
         sim.pods.values().map(|pod| pod.spec.as_ref().unwrap().containers[0].image.clone().unwrap()).collect()
+    }
+
+    #[test]
+    fn first_member_restarts_if_its_backup_needed_a_pvc_or_a_service_account() {
+        let bucket = json!({"s3": {"bucket": "b"}});
+        for (origin, restarts) in [
+            (json!({"store": bucket}), 0),
+            (json!({"store": bucket, "worker": {"serviceAccountName": "reader"}}), 1),
+            (json!({"store": {"volume": {"claimName": "backups"}}}), 1),
+        ] {
+            let mut sim = Sim::converged(1);
+            let (mut world, before) = (sim.world(), sim.steps.len());
+            let source = RestoreSource::from_origin(&serde_json::from_value(origin).unwrap(), &world.cluster, None);
+            world.bootstrap_source = BootstrapSource::Backup(Box::new(source.unwrap()));
+            world.members[0].object.spec.begins = Begins::Forming;
+            let first = pods::desired_pod(&world, &world.members[0]);
+            sim.pods.get_mut(&first.name_any()).unwrap().metadata.annotations = first.metadata.annotations.clone();
+            sim.converge();
+            assert_eq!(deleted_pods(&sim.steps[before..]).len(), restarts);
+        }
     }
 
     #[test]

@@ -42,8 +42,7 @@ pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
         return checked.err();
     }
     let wanted = target_version(world, image)?;
-    // Quorate can join any supported release.
-    let running = oldest_running(world).filter(|_| world.cluster.spec.join().is_none() || is_native(world))?;
+    let running = oldest_running(world).filter(|_| is_native(world))?;
     if wanted.major != running.major || wanted.minor < running.minor {
         return Some(format!(
             "spec.version {wanted} is older than the {running} that members run, and a downgrade to an older minor \

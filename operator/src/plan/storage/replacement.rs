@@ -21,7 +21,7 @@ fn remaining<'a>(world: &'a World, view: &'a ClusterView) -> impl Iterator<Item 
 }
 
 fn is_outdated(world: &World, member: &Member) -> bool {
-    member.pvc.as_ref().is_some_and(|pvc| requested_storage::needs_new_pvc(&world.cluster.spec.storage, pvc))
+    member.pvc.as_ref().is_some_and(|pvc| requested_storage::needs_new_pvc(&world.cluster, pvc))
 }
 
 /// Returns the next voter to replace: one from the zone with the most voters, and otherwise the leader last.

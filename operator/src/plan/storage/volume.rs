@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::{offline_expansion, quota};
 use crate::crd::condition::Reason;
+use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired::quantity;
 use crate::observe::{Alarm, ClusterView, EtcdState, Member, World, pod};
@@ -28,6 +29,14 @@ const EXPANSION_COOLDOWN: SignedDuration = SignedDuration::from_mins(10);
 pub fn expand(world: &World, view: &ClusterView) -> Option<Decision> {
     let (step, message) = next_expansion(world, quota::next_quota(world, view))?;
     Some(Summary::new(Phase::Changing, Reason::GrowingVolumes, message).with_step(step))
+}
+
+/// Expands the PVC of a first member, which may be too small for its backup. Kubernetes expands only a bound PVC.
+pub fn expand_before_bootstrap(world: &World) -> Option<Decision> {
+    let is_first = |member: &Member| member.object.spec.begins == Begins::Forming;
+    let may_grow = world.members.iter().all(is_first) && pvcs(world).all(|pvc| capacity(pvc).is_some());
+    let (step, message) = next_expansion(world, None).filter(|_| may_grow)?;
+    Some(Summary::new(Phase::Forming, Reason::GrowingVolumes, message).with_step(step))
 }
 
 /// Returns the next PVC expansion and its description. `quota` is the upcoming backend quota in bytes.
@@ -232,5 +241,30 @@ mod tests {
             world.members[0].pvc.as_mut().unwrap().status = from_json(status);
         });
         assert_blocked_by(plans("GrowVolume"), &[full], &[resizing]);
+    }
+
+    #[test]
+    fn pvc_grows_if_it_is_too_small_for_the_backup_of_the_first_member() {
+        for (error, max_size, is_bound, grows) in [
+            ("NoSpace", true, true, true),
+            ("NoSpace", false, true, false),
+            ("NoSpace", true, false, false),
+            ("StoreDenied", true, true, false),
+        ] {
+            let mut world = Sim::converged(1).world();
+            (world.cluster.status, world.etcd) = (None, EtcdState::NoMembers);
+            world.cluster.spec.storage.max_size = max_size.then(|| Quantity("20Gi".to_owned()));
+            let member = &mut world.members[0];
+            member.object.spec.begins = Begins::Forming;
+            member.pvc.as_mut().unwrap().status = is_bound.then(|| from_json(json!({"capacity": {"storage": "8Gi"}})));
+            let ended = json!({"exitCode": 1, "message": json!({"error": error, "message": ""}).to_string()});
+            let fetch = json!({"name": "quorate-backup", "state": {"terminated": ended}});
+            member.pod.as_mut().unwrap().status = from_json(json!({"initContainerStatuses": [fetch]}));
+            assert_eq!(
+                matches!(next(&world).step, Some(Step::ExpandPvc { .. })),
+                grows,
+                "{error} {max_size} {is_bound}"
+            );
+        }
     }
 }

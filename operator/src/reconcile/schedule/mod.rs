@@ -19,9 +19,8 @@ use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
 use crate::desired::backup::worker::{self, BackupCommand};
 use crate::observe::{follower as observed, pod, secret_versions, source};
-use crate::plan::backup::REFERENCE_MISSING;
-use crate::plan::backup::recovery_point;
 use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision};
+use crate::plan::backup::{REFERENCE_MISSING, auto_bootstrap, recovery_point};
 use crate::{act, digest, events};
 
 pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>) -> Result<Action, Error> {
@@ -57,6 +56,8 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         blocker: blocked_reason(&schedule, cluster.as_deref(), &namespace, &context).await?,
         cluster_id: cluster.as_deref().and_then(EtcdCluster::formed_id).map(|id| format!("{id:x}")),
         auto_since: cluster.as_deref().and_then(|one| Some(one.spec.auto_bootstrap().and(one.creation_timestamp())?.0)),
+        auto_mismatch: (cluster.as_deref())
+            .and_then(|one| auto_bootstrap::mismatch(one, context.schedules.state().iter().map(Arc::as_ref))),
         settings_hash: settings_hash(&schedule, cluster.as_deref(), &namespace, &context).await?,
         backups,
         recorder,
@@ -142,8 +143,8 @@ async fn settings_hash(
     command.identity(spec.encryption.as_ref());
     let pod = command.pod(command.container("", &spec.worker), &spec.worker, BTreeMap::new());
     let secrets = secret_versions::hash(&context.client, namespace, worker::startup_secrets(&pod)).await?;
-    let is_hibernated = cluster.is_some_and(|cluster| cluster.spec.replicas == 0);
-    Ok(digest::short(format!("{:?} {secrets} {is_hibernated}", schedule.metadata.generation)))
+    let cluster = cluster.map(|cluster| (cluster.uid(), cluster.formed_id(), cluster.spec.replicas == 0));
+    Ok(digest::short(format!("{:?} {secrets} {cluster:?}", schedule.metadata.generation)))
 }
 
 async fn blocked_reason(

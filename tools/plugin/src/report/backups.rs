@@ -57,9 +57,14 @@ fn scheduled(found: &ClusterObjects, schedule: &EtcdBackupSchedule, completed: &
     let id = found.cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref());
     let continued = completed.iter().filter(|backup| is_recording && backup.cluster_id.as_ref() == id);
     let is_ready = status.conditions.iter().any(|one| one.type_ == condition::READY && one.status == "True");
-    let problem = [schedule::RECOVERY_POINT_MET, schedule::RECORDING].into_iter().find_map(|type_| {
-        status.conditions.iter().find(|one| one.type_ == type_ && one.status == "False").map(|one| one.message.clone())
-    });
+    let problem =
+        [schedule::RECOVERY_POINT_MET, schedule::RECORDING, schedule::AUTO_RESTORABLE].into_iter().find_map(|type_| {
+            status
+                .conditions
+                .iter()
+                .find(|one| one.type_ == type_ && one.status == "False")
+                .map(|one| one.message.clone())
+        });
     Backups {
         schedule: Some(schedule.name_any()),
         phase: status.phase,

@@ -10,6 +10,7 @@ use quorate_operator::crd::condition;
 use quorate_operator::crd::label;
 use quorate_operator::crd::maintenance::UpdateStatus;
 use quorate_operator::crd::status::{MemberStatus, Phase, RecoveryStatus, Role, Step};
+use quorate_operator::crd::v1alpha1::JoinStatus;
 use quorate_operator::desired::name;
 use quorate_operator::desired::pod::CONTAINER;
 use serde::Serialize;
@@ -46,6 +47,8 @@ pub struct Report {
     pub quota_bytes: Option<u64>,
     /// The last recovery from a lost quorum.
     pub recovery: Option<RecoveryStatus>,
+    /// The adoption of a running cluster.
+    pub join: Option<JoinStatus>,
     /// Status of the latest rolling update caused by a change in the operator's defaults, such as the image.
     pub update: Option<UpdateStatus>,
     /// The reconcile step in progress.
@@ -148,6 +151,7 @@ pub fn report(found: &ClusterObjects) -> Report {
         client_secret: status.client_secret,
         quota_bytes: gauges.values().filter_map(|gauges| gauges.quota_bytes).max(),
         recovery: status.recovery,
+        join: status.join,
         update: status.update,
         step: status.step,
         conditions: status.conditions.into_iter().filter(|condition| !is_healthy(condition)).collect(),

@@ -79,6 +79,7 @@ fn head(report: &Report) -> String {
         Some(secret) => format!("{endpoint} with the certificate in Secret {secret}"),
         None => endpoint.clone(),
     });
+    let join = report.join.as_ref().filter(|join| !join.old_members.is_empty());
     let rows = [
         ("Doing", doing),
         ("Ready", Some(report.ready.clone())),
@@ -87,6 +88,7 @@ fn head(report: &Report) -> String {
         ("Clients", clients),
         ("Quota", report.quota_bytes.map(humanize::size)),
         ("Recovery", recovery),
+        ("Join", join.map(|join| format!("{:?}, with the old members {}", join.phase, join.old_members.join(", ")))),
         ("Update", update),
         ("Id", report.cluster_id.clone()),
         ("Age", report.created.as_ref().map(|time| humanize::age(time.0, now))),

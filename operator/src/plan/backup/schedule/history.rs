@@ -1,12 +1,16 @@
 //! Counts a schedule's finished backups, and selects those to delete.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 
 use super::{ObservedSchedule, ScheduleDecision};
 use crate::crd::backup;
 use crate::crd::schedule::{Failure, Success};
+use crate::crd::store::{Encryption, Store};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupStatus};
+use crate::digest;
 use crate::plan::backup::time_of;
 
 /// Records the results of finished backups, and selects EtcdBackups for deletion: pruned backups, and failed backups
@@ -57,7 +61,19 @@ pub(super) fn update(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDec
                 .extend(completed.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
         }
     }
+    // The user may delete the EtcdBackup, and keep its data.
+    let name = status.last_success.as_ref().map(|last| &last.name);
+    if let Some((_, last)) = completed.iter().find(|(_, backup)| backup.metadata.name.as_ref() == name) {
+        status.backed_up_cluster_id = last.status.as_ref().and_then(|status| status.cluster_id.clone());
+        status.backed_up_store_hash = Some(store_hash(&last.spec.store, last.spec.encryption.as_ref()));
+    }
     count_failures(observed, &failed, decision);
+}
+
+/// Returns a value of `status.backedUpStoreHash`.
+pub(super) fn store_hash(store: &Store, encryption: Option<&Encryption>) -> String {
+    let recipients = BTreeSet::from_iter(encryption.into_iter().flat_map(|one| &one.recipients));
+    digest::short(serde_json::to_string(&(store, recipients)).unwrap_or_default())
 }
 
 /// Counts in the status, because `failedHistoryLimit` deletes the EtcdBackups. `failed` is sorted by time.

@@ -40,7 +40,9 @@ pub struct ObservedSchedule<'a> {
     pub cluster_id: Option<String>,
     /// When the cluster was created, if it has `bootstrap.auto`. It then needs a backup of its own at once.
     pub auto_since: Option<Timestamp>,
-    /// Changes with the spec, with the Secrets that it names, and when the cluster hibernates or resumes.
+    /// Why `bootstrap.auto` wouldn't restore the backups of any of the cluster's schedules.
+    pub auto_mismatch: Option<String>,
+    /// Changes with the spec, with the Secrets that it names, and when the cluster is replaced, hibernates or resumes.
     pub settings_hash: String,
     /// Existing EtcdBackups that this schedule has created.
     pub backups: Vec<EtcdBackup>,
@@ -73,6 +75,8 @@ pub fn next(observed: &ObservedSchedule<'_>) -> ScheduleDecision {
     let is_backed_up = unscheduled::missing_backup(observed, &decision).is_none();
     decision.status.recovery_point =
         recovery_point::advance(&decision.status, recorder).filter(|_| is_backed_up).map(Time);
+    let needed_since = decision.status.backup_needed_since.take().unwrap_or(Time(observed.now));
+    decision.status.backup_needed_since = (!is_backed_up).then_some(needed_since);
     let is_failing = decision.status.consecutive_failures > 0;
     if !is_failing || decision.status.settings_hash.is_none() {
         decision.status.settings_hash = Some(observed.settings_hash.clone());
@@ -285,14 +289,14 @@ pub(super) mod tests {
         .unwrap()
     }
 
-    fn completed(name: &str, finished: &str, revision: i64) -> EtcdBackup {
+    pub fn completed(name: &str, finished: &str, revision: i64) -> EtcdBackup {
         let catalogue = json!({"count": 2, "oldest": "20261128T040000Z", "storedSize": "3.0Ki"});
         let status = json!({"phase": "Completed", "id": finished.replace(['-', ':'], ""), "revision": revision, "finished": finished,
         "storedSize": "1.5Ki", "catalogue": catalogue});
         backup(name, status)
     }
 
-    fn failed(name: &str, time: &str) -> EtcdBackup {
+    pub fn failed(name: &str, time: &str) -> EtcdBackup {
         let condition = json!({"type": "Complete", "status": "False", "reason": "StoreMissing", "message": "m", "lastTransitionTime": time});
         backup(name, json!({"phase": "Failed", "message": "no bucket", "conditions": [condition]}))
     }
@@ -301,12 +305,17 @@ pub(super) mod tests {
         next(&observed_at(schedule, now, backups))
     }
 
-    fn observed_at<'a>(schedule: &'a EtcdBackupSchedule, now: &str, backups: Vec<EtcdBackup>) -> ObservedSchedule<'a> {
+    pub fn observed_at<'a>(
+        schedule: &'a EtcdBackupSchedule,
+        now: &str,
+        backups: Vec<EtcdBackup>,
+    ) -> ObservedSchedule<'a> {
         ObservedSchedule {
             schedule,
             blocker: None,
             cluster_id: None,
             auto_since: None,
+            auto_mismatch: None,
             settings_hash: "settings".to_owned(),
             backups,
             recorder: None,
@@ -315,7 +324,7 @@ pub(super) mod tests {
         }
     }
 
-    fn created(decision: &ScheduleDecision) -> Option<String> {
+    pub fn created(decision: &ScheduleDecision) -> Option<String> {
         decision.create.as_ref().map(ResourceExt::name_any)
     }
 
@@ -334,19 +343,6 @@ pub(super) mod tests {
             created(&decide_at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(),
             Some("s-20261128043000")
         );
-    }
-
-    #[test]
-    fn backup_in_another_store_is_no_recovery_point() {
-        let backups = || vec![completed("old", "2026-11-28T05:00:20Z", 7)];
-        let status = decide_at(&schedule(json!({}), json!({})), "2026-11-28T05:01:00Z", backups()).status;
-        assert!(status.recovery_point.is_some());
-        let moved = schedule(json!({"store": {"s3": {"bucket": "other"}}}), json!(status));
-        let decision = next(&ObservedSchedule {
-            cluster_id: Some("a1".to_owned()),
-            ..observed_at(&moved, "2026-11-28T05:02:00Z", backups())
-        });
-        assert_eq!((created(&decision).as_deref(), decision.status.recovery_point), (Some("s-store-0"), None));
     }
 
     #[test]
@@ -383,7 +379,7 @@ pub(super) mod tests {
 
         status["settingsHash"] = json!("earlier");
         let retry = decide(&status, Vec::new());
-        assert_eq!(created(&retry).as_deref(), Some("s-retry-settings"));
+        assert_eq!(created(&retry).as_deref(), Some("s-retry-1795842180"));
         assert_eq!(created(&decide(&json!(retry.status), Vec::new())), None);
         assert_eq!(decide(&status, vec![completed("c", "2026-11-28T05:20:00Z", 1)]).status.consecutive_failures, 0);
     }
@@ -539,18 +535,8 @@ pub(super) mod tests {
         {
             let time = "2026-11-28T05:00:00Z";
             let drill = serde_json::from_value(json!({"phase": phase, "due": time, "backup": "b", "started": time}));
-            let now = "2026-11-28T05:30:00Z".parse().unwrap();
-            let observed = ObservedSchedule {
-                schedule: &fine,
-                blocker: None,
-                cluster_id: None,
-                auto_since: None,
-                settings_hash: "settings".to_owned(),
-                backups: Vec::new(),
-                recorder: None,
-                drill: drill.ok(),
-                now,
-            };
+            let observed =
+                ObservedSchedule { drill: drill.ok(), ..observed_at(&fine, "2026-11-28T05:30:00Z", Vec::new()) };
             let conditions = next(&observed).status.conditions;
             let drill_condition = conditions.iter().find(|one| one.type_ == REHEARSED).unwrap();
             assert_eq!((drill_condition.status.as_str(), drill_condition.reason.as_str()), (holds, reason));
@@ -652,18 +638,7 @@ pub(super) mod tests {
     #[test]
     fn missing_secret_is_rechecked_within_seconds() {
         let (schedule, blocker) = (&schedule(json!({}), json!({})), Some(("ReferenceMissing", String::new())));
-        let now = "2026-11-28T04:40:00Z".parse().unwrap();
-        let observed = ObservedSchedule {
-            schedule,
-            blocker,
-            cluster_id: None,
-            auto_since: None,
-            settings_hash: "settings".to_owned(),
-            backups: Vec::new(),
-            recorder: None,
-            drill: None,
-            now,
-        };
+        let observed = ObservedSchedule { blocker, ..observed_at(schedule, "2026-11-28T04:40:00Z", Vec::new()) };
         assert!(next(&observed).wait <= Duration::from_secs(5));
     }
 

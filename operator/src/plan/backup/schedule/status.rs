@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::{ObservedSchedule, ScheduleDecision};
 use crate::crd::rehearsal::{REHEARSED, RehearsalPhase};
-use crate::crd::schedule::{BACKED_UP, Phase, RECORDING, RECOVERY_POINT_MET, RecorderPhase, RecorderStatus, SCHEDULED};
+use crate::crd::schedule::{
+    AUTO_RESTORABLE, BACKED_UP, Phase, RECORDING, RECOVERY_POINT_MET, RecorderPhase, RecorderStatus, SCHEDULED,
+};
 use crate::plan::backup::recovery_point;
 use crate::plan::readiness::{self, Readiness};
 
@@ -104,6 +106,13 @@ pub(super) fn finish(
             }
             (None, RecorderPhase::Waiting) => set_condition(RECORDING, ("Unknown", "NoBackupYet", &detail)),
         }
+    }
+    match (&observed.auto_mismatch, observed.auto_since) {
+        (Some(why), _) => set_condition(AUTO_RESTORABLE, ("False", "BootstrapDiffers", why)),
+        (None, Some(_)) => {
+            set_condition(AUTO_RESTORABLE, ("True", "AsWanted", "bootstrap.auto has a schedule's store"))
+        }
+        (None, None) => {}
     }
     let readiness = match (phase, scheduled) {
         (Phase::Invalid, _) => Readiness::Stalled,

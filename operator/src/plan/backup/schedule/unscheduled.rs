@@ -3,24 +3,26 @@
 use jiff::SignedDuration;
 use kube::ResourceExt;
 
+use super::history::store_hash;
 use super::{ObservedSchedule, ScheduleDecision};
 use crate::crd::schedule::Gap;
 
 /// Time between attempts at the first backup of a cluster with `bootstrap.auto`, which a disaster would lose.
 const FIRST_BACKUP_RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
+/// Between the pods of a backup and of the recorder.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(30);
 
 /// Returns the name of a backup that can't wait for its due time, and the reason.
 pub(super) fn next(observed: &ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<(String, String)> {
     let status = &decision.status;
     if status.consecutive_failures > 0 {
-        if status.settings_hash.as_ref() != Some(&observed.settings_hash) {
-            let why = "the spec, a Secret or the cluster has changed since the last failure".to_owned();
-            return Some((backup_name(observed, "retry", &observed.settings_hash), why));
-        }
         let failed = status.last_failure.as_ref()?.time.0;
+        let name = backup_name(observed, "retry", &failed.as_second().to_string());
+        if status.settings_hash.as_ref() != Some(&observed.settings_hash) {
+            return Some((name, "the spec, a Secret or the cluster has changed since the last failure".to_owned()));
+        }
         let is_due = observed.now.duration_since(failed) >= FIRST_BACKUP_RETRY_INTERVAL;
         let is_urgent = observed.auto_since.is_some() && status.recovery_point.is_none();
-        let name = backup_name(observed, "retry", &failed.as_second().to_string());
         return (is_urgent && is_due).then(|| (name, "this cluster has no backup yet".to_owned()));
     }
     if let Some(gap) = uncovered_gap(decision) {
@@ -37,17 +39,24 @@ fn backup_name(observed: &ObservedSchedule<'_>, kind: &str, id: &str) -> String 
 
 /// Returns a name and a reason, if the current store needs a first backup of the current cluster.
 pub(super) fn missing_backup(observed: &ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<(String, String)> {
-    let (schedule, last) = (observed.schedule, decision.status.last_success.as_ref());
-    if let Some(backup) = last.and_then(|last| observed.backups.iter().find(|one| one.name_any() == last.name)) {
-        let backed_up_id = backup.status.as_ref().and_then(|status| status.cluster_id.as_ref());
-        if let Some(id) = observed.cluster_id.as_ref().filter(|now| backed_up_id.is_some_and(|then| then != *now)) {
-            let why = "the last backup is of an earlier cluster with another id";
-            return Some((backup_name(observed, "of", id), why.to_owned()));
-        }
-        if backup.spec.store != schedule.spec.store {
-            let generation = schedule.metadata.generation.unwrap_or_default().to_string();
-            return Some((backup_name(observed, "store", &generation), "spec.store has changed".to_owned()));
-        }
+    let (schedule, status) = (observed.schedule, &decision.status);
+    let backed_up_id = status.backed_up_cluster_id.as_ref();
+    if let Some(id) = observed.cluster_id.as_ref().filter(|now| backed_up_id.is_some_and(|then| then != *now)) {
+        let why = "the last backup is of an earlier cluster with another id";
+        return Some((backup_name(observed, "of", id), why.to_owned()));
+    }
+    let hash = store_hash(&schedule.spec.store, schedule.spec.encryption.as_ref());
+    if status.backed_up_store_hash.as_ref().is_some_and(|then| *then != hash) {
+        let generation = schedule.metadata.generation.unwrap_or_default().to_string();
+        return Some((backup_name(observed, "store", &generation), "the store or its recipients have changed".into()));
+    }
+    let last = status.last_success.as_ref();
+    let no_backup_at = observed.recorder.as_ref().and_then(|report| report.as_ref().ok()?.no_backup_at);
+    if let Some((finished, checked)) = last.map(|last| last.finished.0).zip(no_backup_at)
+        && checked.duration_since(finished) > MAX_CLOCK_SKEW
+    {
+        let why = "the store has no backup that the recorded changes continue";
+        return Some((backup_name(observed, "lost", &finished.as_second().to_string()), why.to_owned()));
     }
     let since = match last {
         Some(success) => observed.auto_since.filter(|since| success.finished.0 < *since),
@@ -64,4 +73,76 @@ fn uncovered_gap(decision: &ScheduleDecision) -> Option<&Gap> {
     let gap = decision.status.recorder.as_ref()?.gap.as_ref()?;
     let covered = decision.status.last_success.as_ref().map_or(0, |success| success.revision);
     (gap.resumed_at > covered).then_some(gap)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::super::tests::{completed, created, failed, observed_at, schedule};
+    use super::*;
+    use crate::crd::schedule::RECOVERY_POINT_MET;
+    use crate::observe::follower::RecorderReport;
+    use crate::plan::backup::schedule::next;
+
+    /// Returns the status after a backup of cluster a1 at 05:00.
+    fn backed_up(spec: &Value) -> Value {
+        let mut backup = completed("s-1", "2026-11-28T05:00:20Z", 7);
+        backup.status.as_mut().unwrap().cluster_id = Some("a1".to_owned());
+        json!(next(&observed_at(&schedule(spec.clone(), json!({})), "2026-11-28T05:01:00Z", vec![backup])).status)
+    }
+
+    #[test]
+    fn backup_starts_if_the_last_one_is_of_no_use_although_its_resource_is_gone() {
+        for (spec, id, no_backup_at, expected) in [
+            (json!({}), "a1", None, None),
+            (json!({"encryption": {"identitySecret": "s"}}), "a1", None, None),
+            (json!({}), "b2", None, Some("s-of-b2")),
+            (json!({"store": {"s3": {"bucket": "other"}}}), "a1", None, Some("s-store-0")),
+            (json!({"encryption": {"recipients": ["age1new"]}}), "a1", None, Some("s-store-0")),
+            (json!({"recorder": {}}), "a1", Some("2026-11-28T05:00:25Z"), None),
+            (json!({"recorder": {}}), "a1", Some("2026-11-28T05:01:25Z"), Some("s-lost-1795842020")),
+        ] {
+            let schedule = schedule(spec.clone(), backed_up(&json!({})));
+            let report = RecorderReport { no_backup_at: no_backup_at.map(|at| at.parse().unwrap()), ..<_>::default() };
+            let decision = next(&ObservedSchedule {
+                cluster_id: Some(id.to_owned()),
+                recorder: Some(Ok(report)),
+                ..observed_at(&schedule, "2026-11-28T05:02:00Z", Vec::new())
+            });
+            assert_eq!(created(&decision).as_deref(), expected, "{spec} {id}");
+            assert_eq!(decision.status.recovery_point.is_none(), expected.is_some(), "{spec} {id}");
+        }
+    }
+
+    #[test]
+    fn backup_that_another_store_needs_is_overdue_before_the_next_due_time() {
+        for (recorder, minutes) in [(json!({}), 5), (Value::Null, 60)] {
+            let mut spec = json!({"schedule": "@weekly", "recorder": recorder});
+            let mut status = backed_up(&spec);
+            spec["store"] = json!({"s3": {"bucket": "c", "credentialsSecret": "missing"}});
+            let edited: jiff::Timestamp = "2026-11-28T05:02:00Z".parse().unwrap();
+            for (later, expected) in [(0, "Unknown"), (minutes, "Unknown"), (minutes + 1, "False"), (70, "False")] {
+                let now = (edited + SignedDuration::from_mins(later)).to_string();
+                let decision = next(&ObservedSchedule {
+                    blocker: Some(("ReferenceMissing", String::new())),
+                    ..observed_at(&schedule(spec.clone(), status), &now, Vec::new())
+                });
+                let met = decision.status.conditions.iter().find(|one| one.type_ == RECOVERY_POINT_MET).unwrap();
+                assert_eq!(met.status, expected, "{spec} {later}");
+                status = json!(decision.status);
+            }
+        }
+    }
+
+    #[test]
+    fn each_return_to_the_same_settings_repeats_a_failed_backup() {
+        let schedule = schedule(json!({"schedule": "@weekly"}), json!({"settingsHash": "hibernated"}));
+        let mut backups = Vec::new();
+        for hour in [5, 6] {
+            backups.push(failed(&format!("s-{hour}"), &format!("2026-11-28T0{hour}:00:00Z")));
+            let retry = next(&observed_at(&schedule, &format!("2026-11-28T0{hour}:30:00Z"), backups.clone()));
+            backups.push(completed(&created(&retry).unwrap(), &format!("2026-11-28T0{hour}:31:00Z"), 1));
+        }
+    }
 }
