@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ObservedSchedule, ScheduleDecision};
-use crate::crd::rehearsal::{REHEARSED, RehearsalPhase};
+use crate::crd::rehearsal::{REHEARSED, RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::{
     AUTO_RESTORABLE, BACKED_UP, Phase, RECORDING, RECOVERY_POINT_MET, RecorderPhase, RecorderStatus, SCHEDULED,
 };
@@ -79,17 +79,7 @@ pub(super) fn finish(
         (None, _, _) => set_condition(BACKED_UP, ("Unknown", "NoBackupYet", "no backup has finished yet")),
     }
     if let Some(drill) = &status.rehearsal {
-        let detail = drill.message.clone().unwrap_or_default();
-        match (drill.phase, &drill.last_passed) {
-            (RehearsalPhase::Passed, _) => set_condition(REHEARSED, ("True", "Passed", &detail)),
-            (RehearsalPhase::Failed, _) => set_condition(REHEARSED, ("False", "RehearsalFailed", &detail)),
-            (RehearsalPhase::Running, Some(_)) => {
-                set_condition(REHEARSED, ("True", "Running", "another restore drill is running"))
-            }
-            (RehearsalPhase::Running, None) => {
-                set_condition(REHEARSED, ("Unknown", "Running", "the first restore drill is running"))
-            }
-        }
+        set_condition(REHEARSED, rehearsed(drill));
     }
     if let Some(recorder) = &status.recorder {
         let detail = recorder.message.clone().unwrap_or_default();
@@ -135,4 +125,14 @@ pub(super) fn finish(
         decision.wait = decision.wait.min(left + Duration::from_secs(1));
     }
     decision
+}
+
+fn rehearsed(drill: &RehearsalStatus) -> (&'static str, &'static str, &str) {
+    let detail = drill.message.as_deref().unwrap_or_default();
+    match (drill.phase, &drill.last_passed) {
+        (RehearsalPhase::Passed, _) => ("True", "Passed", detail),
+        (RehearsalPhase::Failed, _) => ("False", "RehearsalFailed", detail),
+        (RehearsalPhase::Running, Some(_)) => ("True", "Running", "another restore drill is running"),
+        (RehearsalPhase::Running, None) => ("Unknown", "Running", "the first restore drill is running"),
+    }
 }
