@@ -27,8 +27,14 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration
 /// How long an unidentified peer delays a native import. It is bounded, because a proxy may accept the
 /// connections of a member that is down.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a restored quorum waits for the other members. A snapshot doesn't show whether any will run etcd.
+/// How long a restored quorum waits for the other members, unless the snapshot shows that some may run etcd.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(15);
+
+const WAITS_FOR_QUORUM: &str = "waiting to import the data directory of etcd until a quorum of the members runs \
+    Quorate, or one runs etcd; until then, etcd can start on it again. If the others are lost for good, start this \
+    member with --force-new-cluster";
+const WAITS_FOR_ALL: &str = "waiting to import the snapshot of a mixed cluster until all members run Quorate, or one \
+    runs etcd. If some are lost for good, restore the snapshot again without them in --initial-cluster";
 
 /// The cluster of a data directory that is being imported.
 pub struct EtcdCluster<'a> {
@@ -89,9 +95,11 @@ impl<'a> EtcdCluster<'a> {
         takeover(source, &self.protocols().await)
     }
 
-    /// Repeats [`EtcdCluster::find_takeover`]. Returns `None` once a quorum of voters is native or also waits.
+    /// Repeats [`EtcdCluster::find_takeover`]. Returns `None` once a quorum of voters is native or also waits. After
+    /// the restore of a mixed cluster, all members must wait, or one must be native.
     pub async fn wait_for_peers(&self, source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
         let (mut backoff, warnings, mut quorum_since) = (RETRY_BACKOFF, Throttle::default(), None);
+        let was_mixed = source.restores_mixed_cluster()?;
         loop {
             let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
             // The protocols come second, because a mixed member that has just started looks ready too.
@@ -108,6 +116,7 @@ impl<'a> EtcdCluster<'a> {
             let has_quorum = ListedMember::are_quorum(&self.members, &ready);
             quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
             let delay = match protocols.is_empty() {
+                true if was_mixed && ready.len() < self.members.len() => Duration::MAX,
                 true if states.contains(&PeerState::Unidentified) => IDENTIFY_TIMEOUT,
                 true if states.contains(&PeerState::Absent) && !source.has_run() => RESTORE_TIMEOUT,
                 _ => Duration::ZERO,
@@ -122,12 +131,8 @@ impl<'a> EtcdCluster<'a> {
                 }
             } else if warnings.allows() {
                 let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
-                tracing::warn!(
-                    peer_urls = ?missing.flat_map(|member| &member.peer_urls).collect::<Vec<_>>(),
-                    "waiting to import the data directory of etcd until a quorum of the members runs Quorate, or one \
-                     runs etcd; until then, etcd can start on it again. If the others are lost for good, start this \
-                     member with --force-new-cluster"
-                );
+                let peer_urls: Vec<_> = missing.flat_map(|member| &member.peer_urls).collect();
+                tracing::warn!(?peer_urls, "{}", if was_mixed { WAITS_FOR_ALL } else { WAITS_FOR_QUORUM });
             }
             backoff.wait().await;
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_format::bbolt::{Reader, RowWriter};
 use quorate_format::position::Position;
 use quorate_store::auth::{ROOT, name};
-use quorate_store::{Bucket, MemberRows, POLICY_KEY};
+use quorate_store::{Bucket, MemberRows, POLICY_KEY, TAKEOVER_KEY};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -119,6 +119,11 @@ impl Database {
     /// Returns whether the database comes from a Quorate snapshot with a policy.
     pub fn has_policy(&self) -> Result<bool, Error> {
         Ok(self.get(Bucket::Cluster, POLICY_KEY)?.is_some())
+    }
+
+    /// Returns whether the database comes from a snapshot that a Quorate member of a mixed cluster has served.
+    pub fn is_from_mixed_cluster(&self) -> Result<bool, Error> {
+        Ok(self.get(Bucket::Cluster, TAKEOVER_KEY)?.is_some())
     }
 
     /// Returns the users that have the root role.

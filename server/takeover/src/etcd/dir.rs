@@ -101,6 +101,11 @@ impl EtcdDir {
         self.state.term > 1
     }
 
+    /// Returns whether this is a restored snapshot of a mixed cluster, on which etcd has never run.
+    pub fn restores_mixed_cluster(&self) -> Result<bool, Error> {
+        Ok(!self.has_run() && self.database.is_from_mixed_cluster()?)
+    }
+
     pub fn database_bytes(&self) -> u64 {
         self.database.size_bytes()
     }

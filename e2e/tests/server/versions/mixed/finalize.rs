@@ -100,9 +100,8 @@ async fn finalize_is_refused_while_one_member_is_behind_http1_proxy() {
     mixed.wait_for_stage(Stage::Native).await;
 }
 
-#[tokio::test]
-async fn restored_quorum_waits_for_member_that_runs_etcd() {
-    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+/// Restores a snapshot of the first member onto all three, and starts Quorate on the first two.
+async fn restore_onto_quorum(mixed: &mut Mixed) {
     mixed.client(0).await.put("key", "value", None).await.unwrap();
     let file = mixed.cluster.dir().join("snapshot").display().to_string();
     mixed.etcdctl(0, &format!("snapshot save {file}")).await.success().unwrap();
@@ -120,10 +119,43 @@ async fn restored_quorum_waits_for_member_that_runs_etcd() {
         mixed.cluster.member(at).start(&initial).unwrap();
         retry("a waiting member", async || (mixed.logged(at, "waiting to import") > 0).then_some(()).ok_or(at)).await;
     }
-    mixed.launch(&[2]).await;
+}
+
+async fn assert_restored(mixed: &mut Mixed, stage: Stage) {
     for at in 0..3 {
         mixed.cluster.member(at).ready().await.unwrap();
         assert_eq!(mixed.client(at).await.get("key", None).await.unwrap().count(), 1);
     }
-    mixed.wait_for_stage(Stage::Mixed).await;
+    mixed.wait_for_stage(stage).await;
+}
+
+#[tokio::test]
+async fn restored_quorum_waits_for_member_that_runs_etcd() {
+    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+    restore_onto_quorum(&mut mixed).await;
+    mixed.launch(&[2]).await;
+    assert_restored(&mut mixed, Stage::Mixed).await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn restored_quorum_of_mixed_cluster_waits_for_last_member_without_a_timeout() {
+    let mut mixed = Mixed::start("3.5", 3, &[]).await;
+    mixed.switch(&[0], Flavour::Quorate).await;
+    restore_onto_quorum(&mut mixed).await;
+    // The warning is repeated every 30 s, and other restores wait 15 s.
+    let has_waited = async || (mixed.logged(1, "snapshot of a mixed cluster") > 1).then_some(()).ok_or(());
+    retry("the second warning", has_waited).await;
+    mixed.launch(&[2]).await;
+    assert_restored(&mut mixed, Stage::Mixed).await;
+}
+
+#[tokio::test]
+async fn mixed_cluster_that_is_restored_onto_quorate_only_is_native() {
+    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+    mixed.switch(&[0], Flavour::Quorate).await;
+    restore_onto_quorum(&mut mixed).await;
+    mixed.select(2, Flavour::Quorate);
+    mixed.launch(&[2]).await;
+    assert_restored(&mut mixed, Stage::Native).await;
 }

@@ -17,7 +17,7 @@ use quorate_format::go_size::format_size;
 use quorate_machine::background::{self, YieldTimer};
 use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_store::{self as store, Bucket, ExportMeta, ExportView, MemberRows};
+use quorate_store::{self as store, Bucket, ExportMeta, ExportView, MemberRows, TAKEOVER_KEY};
 use quorate_telemetry::metrics::Metrics;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -136,6 +136,9 @@ fn export(
     let written = view.export(member_rows, |bucket, key, value| -> Result<(), ExportError> {
         // Create empty buckets, too, because etcd's tools expect them.
         while let Some(next) = Bucket::ALL.get(next_bucket).filter(|next| **next <= bucket) {
+            if *next == Bucket::Key && etcd_version.is_some() {
+                database.put(Bucket::Cluster.name(), TAKEOVER_KEY, b"mixed")?;
+            }
             database.begin(next.name())?;
             next_bucket += 1;
         }
