@@ -72,7 +72,7 @@ impl Client {
         match &outcome {
             Ok((_, true)) => self.keep(connection),
             Ok((_, false)) | Err(Error::Status { .. }) => {}
-            Err(_) => self.on_failure(&connection),
+            Err(_) => self.discard(connection),
         }
         outcome.map(|(body, _)| body)
     }
@@ -161,8 +161,8 @@ impl Client {
         Err(Error::Status { status, body: String::from_utf8_lossy(&body).trim_end().to_owned() })
     }
 
-    /// Prefers other URLs, and closes the idle connections, which would probably fail too.
-    pub fn on_failure(&self, connection: &Connection) {
+    /// Closes a failed connection, and the idle ones, which would probably fail too.
+    pub fn discard(&self, connection: Connection) {
         self.demote(&connection.url);
         self.idle.lock().clear();
     }

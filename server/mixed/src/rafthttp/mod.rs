@@ -20,6 +20,7 @@ mod queue;
 mod routes;
 mod snapshot;
 mod space;
+mod stall;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -307,22 +308,61 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proposal_arrives_on_silent_stream_after_its_replacement() {
-        let timing = Timing::new(Duration::from_millis(100), TIMEOUT);
-        let mut node = Node::start_with(7, 1, Timing { inactivity: Duration::from_millis(200), ..timing }).await;
-        let mut headers = http::HeaderMap::new();
-        Node::start(7, 2).await.transport.0.local.add_headers(&mut headers);
-        let (proposal, previous) = (Message { kind: Kind::Prop.into(), ..append(1) }, Arc::new(Mutex::new(None)));
-        let mut encoded = bytes::BytesMut::new();
-        Stream::Message.encode(&proposal, &mut encoded);
-        let stream = move || async move {
-            let (sender, receiver) = tokio::sync::oneshot::channel();
-            let _ = previous.lock().replace(sender).map(|previous| previous.send(encoded.freeze()));
-            (headers, Body::from_stream(futures::stream::once(receiver)))
-        };
-        node.add(&serve(2, Router::new().route("/raft/stream/message/1", axum::routing::get(stream))).await);
-        let event = tokio::time::timeout(TIMEOUT, node.event()).await.unwrap();
-        assert!(matches!(event, Event::Message(message) if message == proposal));
+    async fn appends_are_withheld_until_stalled_stream_is_replaced_or_peer_is_back_and_refuses() {
+        for is_replaced in [true, false] {
+            let timing = Timing::new(Duration::from_millis(10), Duration::from_millis(100));
+            let timing = Timing { inactivity: Duration::from_millis(200), connect: TIMEOUT, ..timing };
+            let (node, mut headers) = (Node::start_with(7, 1, timing).await, http::HeaderMap::new());
+            Node::start(7, 2).await.transport.0.local.add_headers(&mut headers);
+            // The peer serves these streams in turn, and refuses further requests.
+            let (streams, unserved) = std::sync::mpsc::channel::<Body>();
+            let silent = || Body::from_stream(futures::stream::pending::<std::io::Result<Vec<u8>>>());
+            streams.send(silent()).unwrap();
+            let unserved = Arc::new(Mutex::new(unserved));
+            let stream =
+                move || std::future::ready((headers, unserved.lock().try_recv().or(Err(StatusCode::NOT_FOUND))));
+            let router = Router::new().route("/raft/stream/message/1", axum::routing::get(stream));
+            let (peer, etcd) = (node.add(&serve(2, router).await), Server { is_quorate: false, version: VERSION });
+            peer.unresponsive.notified().await;
+
+            let mut sent =
+                frame::Reader::new(peer.clone().open_stream(Stream::Message, etcd), TIMEOUT, peer.meter.clone());
+            let vote = Message { kind: Kind::Vote.into(), ..append(2) };
+            [append(2), vote.clone()].into_iter().for_each(|message| peer.send(message));
+            assert_eq!(sent.message().await.unwrap(), vote);
+            if is_replaced {
+                streams.send(silent()).unwrap();
+            } else {
+                peer.on_request(etcd);
+            }
+            let repeat = async {
+                loop {
+                    peer.send(append(2));
+                    tokio::time::sleep(timing.heartbeat).await;
+                }
+            };
+            let received = async { while sent.message().await.unwrap() != append(2) {} };
+            tokio::select! {
+                () = repeat => {}
+                result = tokio::time::timeout(TIMEOUT, received) => result.unwrap(),
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_snapshot_without_space_pauses_responses_to_its_leader_for_longer() {
+        let local = Node::start(7, 1).await.transport.0.local.clone();
+        let is_withheld = |to| local.is_withheld(&Message { kind: Kind::HeartbeatResp.into(), ..append(to) });
+        for (has_succeeded, minutes) in [(false, 2), (false, 15), (false, 60), (false, 60), (true, 2)] {
+            if has_succeeded {
+                local.resume_snapshots();
+            }
+            local.clone().pause_snapshots(2, 0);
+            tokio::time::sleep(Duration::from_mins(minutes) - Duration::from_secs(1)).await;
+            assert_eq!([2, 3].map(is_withheld), [true, false], "{minutes}");
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            assert!(!is_withheld(2), "{minutes}");
+        }
     }
 
     #[tokio::test]

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::{self, Client, Connection};
 use super::local::{Local, Server, hex};
+use super::stall::{STALLED_AFTER, Stall};
 use super::stream::{AppendReader, Stream};
 use super::{Error, Event, PeerInfo, frame, queue, routes};
 use crate::message::{Kind, Message};
@@ -57,6 +58,9 @@ pub struct Peer {
 struct State {
     server: Option<Server>,
     active_since: Option<Instant>,
+    stall: Stall,
+    /// The connection on which a silent stream from the peer is requested again, by [`Stream`].
+    successors: [Option<Connection>; 2],
     has_full_disk: bool,
     /// Whether the last probe has succeeded, and the peer hasn't become inactive since.
     accepts_posts: bool,
@@ -128,12 +132,16 @@ impl Peer {
         state.streams.iter().chain(&state.suspect).flatten().any(|(queue, _)| queue.is_open())
     }
 
-    pub fn set_server(&self, server: Server) {
-        self.state.lock().server = Some(server);
+    pub fn on_request(&self, server: Server) {
+        let mut state = self.state.lock();
+        state.server = Some(server);
+        state.stall.on_request();
     }
 
     pub fn send(&self, message: Message) {
-        let is_queued = match self.state.lock().stream_for(message.kind()) {
+        let state = self.state.lock();
+        let is_queued = match state.stream_for(message.kind()) {
+            _ if state.stall.withholds(message.kind()) => false,
             Some((queue, server)) if server.is_quorate => queue.push(message),
             // A POST won't do either: etcd may have replaced Quorate at the peer's URL.
             _ if message.is_quorate_only() => false,
@@ -142,6 +150,7 @@ impl Peer {
             None if message.kind() == Kind::App => self.posted_appends.push(message),
             None => self.posts.push(message),
         };
+        drop(state);
         if !is_queued {
             self.report_loss();
         }
@@ -197,20 +206,20 @@ impl Peer {
         // Separate, so that a refused connection during the peer's restart doesn't hide what the peer then responds.
         let (connect_warnings, response_warnings) = (Throttle::default(), Throttle::default());
         loop {
-            let mut opened = None;
-            let (error, warnings) = match self.client.connect().await {
+            let (mut opened, stall) = (None, self.state.lock().stall);
+            let (error, warnings) = match self.connect_for(stream).await {
                 Ok(mut connection) => {
-                    let replace = CancellationToken::new();
-                    let error = match self.request_stream(stream, &mut connection, replace.clone()).await {
+                    let Err(error) = match self.request_stream(stream, &mut connection).await {
                         Ok(frames) => {
                             opened = Some(Instant::now());
-                            self.read_until_replaced(stream, frames, connection, replace).await
+                            match stream {
+                                Stream::Message => self.read_messages(frames).await,
+                                Stream::Append => self.read_appends(frames).await,
+                            }
                         }
-                        Err(error) => {
-                            self.client.on_failure(&connection);
-                            error
-                        }
+                        Err(error) => Err(error),
                     };
+                    self.client.discard(connection);
                     (error, &response_warnings)
                 }
                 Err(error) => (error, &connect_warnings),
@@ -222,40 +231,22 @@ impl Peer {
                 tracing::debug!(remote_peer_id = hex(self.id), %error, "failed to read the append stream");
             } else if opened.is_some() {
                 self.on_inactive(&error);
-            } else if !matches!(error, Error::Finalized) && warnings.allows() {
-                activity_log::log_unhealthy(self.id, error_chain(&error));
+            } else {
+                self.state.lock().stall.on_dial_failure(stall);
+                if !matches!(error, Error::Finalized) && warnings.allows() {
+                    activity_log::log_unhealthy(self.id, error_chain(&error));
+                }
             }
             self.wait_to_redial(stream, &mut backoff).await;
         }
     }
 
-    /// A replaced stream is read to its end in the background. After a partition, TCP retransmits it seconds after new
-    /// connections work. etcd writes proposals there meanwhile, which Raft doesn't repeat.
-    async fn read_until_replaced(
-        self: &Arc<Self>,
-        stream: Stream,
-        frames: frame::Reader,
-        connection: Connection,
-        replace: CancellationToken,
-    ) -> Error {
-        let peer = self.clone();
-        let mut reading = Box::pin(async move {
-            match stream {
-                Stream::Message => peer.read_messages(frames).await,
-                Stream::Append => peer.read_appends(frames).await,
-            }
-        });
-        let ended = replace.run_until_cancelled(&mut reading).await;
-        self.client.on_failure(&connection);
-        if let Some(Err(error)) = ended {
-            return error;
+    async fn connect_for(&self, stream: Stream) -> Result<Connection, Error> {
+        let successor = self.state.lock().successors[stream as usize].take();
+        match successor {
+            Some(connection) => Ok(connection),
+            None => self.client.connect().await,
         }
-        let (stop, rest) = (self.stop.clone(), timeout(self.local.options.timing.reserve, reading));
-        tokio::spawn(async move {
-            stop.run_until_cancelled(rest).await;
-            drop(connection);
-        });
-        Error::Timeout
     }
 
     fn redial_backoff(&self) -> Backoff {
@@ -272,7 +263,6 @@ impl Peer {
         self: &Arc<Self>,
         stream: Stream,
         connection: &mut Connection,
-        replace: CancellationToken,
     ) -> Result<frame::Reader, Error> {
         let timing = self.local.options.timing;
         // A starting or paused etcd accepts connections, and later serves even the requests that have timed out. Each
@@ -280,49 +270,60 @@ impl Peer {
         self.client.check_serving(connection).await?;
         let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
         let response = timeout(timing.inactivity, self.client.send(connection, request)).await??;
-        self.set_server(self.local.identify(response.headers())?);
-        let state = (self.clone(), response.into_body().into_data_stream(), replace);
-        let chunks = futures::stream::unfold(state, move |(peer, mut body, replace)| async move {
-            Some((peer.next_chunk(stream, &mut body, &replace).await?, (peer, body, replace)))
+        self.state.lock().server = Some(self.local.identify(response.headers())?);
+        let state = (self.clone(), response.into_body().into_data_stream());
+        let chunks = futures::stream::unfold(state, move |(peer, mut body)| async move {
+            Some((peer.next_chunk(stream, &mut body).await?, (peer, body)))
         });
         Ok(frame::Reader::new(Body::from_stream(chunks.fuse()), timing.reserve, self.meter.clone()))
     }
 
-    /// Has a silent stream replaced only once a new connection succeeds, which an expired certificate may prevent.
-    async fn next_chunk(
-        &self,
-        stream: Stream,
-        body: &mut BodyDataStream,
-        replace: &CancellationToken,
-    ) -> Option<Result<Bytes, axum::Error>> {
-        if replace.is_cancelled() {
-            return body.next().await;
+    /// Ends a silent stream only once a new connection succeeds, which an expired certificate may prevent.
+    async fn next_chunk(&self, stream: Stream, body: &mut BodyDataStream) -> Option<Result<Bytes, axum::Error>> {
+        let inactivity = self.local.options.timing.inactivity;
+        if let Ok(chunk) = timeout(STALLED_AFTER.min(inactivity), body.next()).await {
+            return chunk;
         }
-        let timing = self.local.options.timing;
-        if let Ok(chunk) = timeout(timing.inactivity, body.next()).await {
+        self.set_stall(stream, Stall::Silent);
+        if let Ok(chunk) = timeout(inactivity.saturating_sub(STALLED_AFTER), body.next()).await {
+            self.set_stall(stream, Stall::None);
             return chunk;
         }
         if stream == Stream::Message {
             self.on_inactive(&Error::Timeout);
         }
-        let reachable = async {
-            let mut backoff = self.redial_backoff();
-            while !self.client.accepts_connections().await {
-                self.wait_to_redial(stream, &mut backoff).await;
-            }
-        };
         let chunk = tokio::select! {
             biased;
             chunk = body.next() => chunk?,
-            () = Box::pin(reachable) => {
-                replace.cancel();
-                return body.next().await;
-            }
+            () = Box::pin(self.connect_successor(stream)) => return None,
         };
         if stream == Stream::Message && chunk.is_ok() {
             self.on_active();
         }
         Some(chunk)
+    }
+
+    /// Keeps the connection, because etcd may take seconds for the DNS lookups of another.
+    async fn connect_successor(&self, stream: Stream) {
+        let mut backoff = self.redial_backoff();
+        loop {
+            let stall = self.state.lock().stall;
+            if let Ok(mut connection) = self.client.connect().await
+                && self.client.check_serving(&mut connection).await.is_ok()
+            {
+                self.state.lock().successors[stream as usize] = Some(connection);
+                return;
+            }
+            self.state.lock().stall.on_dial_failure(stall);
+            self.wait_to_redial(stream, &mut backoff).await;
+        }
+    }
+
+    /// etcd sends its proposals on the message stream.
+    fn set_stall(&self, stream: Stream, stall: Stall) {
+        if stream == Stream::Message {
+            self.state.lock().stall = stall;
+        }
     }
 
     async fn read_messages(&self, mut frames: frame::Reader) -> Result<Infallible, Error> {
@@ -346,6 +347,7 @@ impl Peer {
     }
 
     fn on_active(&self) {
+        self.set_stall(Stream::Message, Stall::None);
         self.state.lock().active_since = Some(Instant::now());
         self.activity_changed.notify_one();
         self.local.options.observer.active(self.id, true);

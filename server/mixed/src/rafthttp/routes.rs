@@ -96,7 +96,7 @@ impl Sender {
         let id = id.ok_or(Error::Invalid("X-Server-From must be the ID of another member"))?;
         let urls: Vec<String> = header(headers, URLS_HEADER).split_terminator(',').map(str::to_owned).collect();
         let peer = transport.peer_or_start(id, &urls)?;
-        peer.set_server(server);
+        peer.on_request(server);
         // etcd's POSTs name the receiver only in the message.
         match id_header(headers, TO_HEADER) {
             Some(to) if to != local.id() => Err(Error::OtherMember),
