@@ -136,19 +136,22 @@ async fn leader_of_mixed_cluster_appends_only_small_writes_while_it_cannot_commi
     let mut impatient = etcd_client::Client::connect([cluster.client_url(0)], Some(timeout)).await.unwrap();
     let puts = [("first", 1 << 20, true), ("large", 1 << 20, false), ("small", 100, true)];
     let mut follower = etcd_client::Client::connect([cluster.client_url(2)], None).await.unwrap();
-    let mut put = async |(key, bytes, _)| impatient.put(key, vec![0; bytes], None).await.unwrap_err();
-    put(puts[0]).await;
-    put(puts[1]).await;
-    // This client is still waiting when the leader can commit again.
-    let forwarded = tokio::spawn(async move { follower.put("forwarded", vec![0; 1 << 20], None).await });
-    put(puts[2]).await;
+    for (key, bytes, _) in puts {
+        impatient.put(key, vec![0; bytes], None).await.unwrap_err();
+    }
+    let limit = Duration::from_secs(1);
+    tokio::time::timeout(limit, follower.put("forwarded", vec![0; 1 << 20], None)).await.unwrap_err();
+    // This client is still waiting when the leader can commit again. The abandoned put must not overwrite its value.
+    let mut forwarded = std::pin::pin!(follower.put("forwarded", "newer", None));
+    tokio::time::timeout(limit, &mut forwarded).await.unwrap_err();
     drop(frozen);
-    forwarded.await.unwrap().unwrap();
+    forwarded.await.unwrap();
     cluster.wait_until_healthy(2).await.unwrap();
     leader.put("last", "", None).await.unwrap();
     for (key, _, is_appended) in puts {
         assert_eq!(leader.get(key, None).await.unwrap().count(), i64::from(is_appended), "{key}");
     }
+    assert!(leader.get("forwarded", None).await.unwrap().kvs()[0].value() == b"newer");
 }
 
 #[tokio::test]

@@ -109,13 +109,15 @@ impl<'a> Peer<'a> {
         Ok((ours.hash_revision, verdict))
     }
 
-    /// Finds out whether the peer has compacted at a revision that this member didn't have yet.
+    /// Finds out whether the peer has compacted at a revision that this member still lacks. A peer that lacks it too
+    /// starts no hash.
     pub async fn compare_rejected_compaction(&self, revision: i64) -> Outcome {
-        let response = self.fetch(revision - 1).await;
-        let is_compacted = response.is_err_and(|error| error.to_string().contains("has been compacted"));
-        // Both may have accepted a later compaction.
-        self.raft.read_barrier().await?;
-        let differs = is_compacted && self.store.compact_revision() < revision;
+        let is_future = async || self.raft.read_barrier().await.map(|_| self.store.revision() < revision);
+        let has_revision = async || match self.fetch(revision).await {
+            Ok(_) => true,
+            Err(error) => error.to_string().contains("has been compacted"),
+        };
+        let differs = is_future().await? && has_revision().await && is_future().await?;
         Ok((revision, if differs { Verdict::Different } else { Verdict::Inconclusive }))
     }
 

@@ -33,8 +33,8 @@ impl Driver {
         }
     }
 
-    /// Passes a proposal to Raft. Returns false if it has no effect, and may be repeated.
-    pub(super) fn propose(&mut self, kind: EntryKind, data: Bytes) -> bool {
+    /// Returns false if the limit or Raft refuses the proposal.
+    pub(super) fn propose_within_backlog(&mut self, kind: EntryKind, data: Bytes) -> bool {
         if !self.is_commit_stalled() {
             return self.raft.propose(kind, data);
         }

@@ -1,7 +1,11 @@
 //! Peers' proposals that the leader can't append yet, as during a leadership transfer or a stalled commit.
 //!
-//! etcd drops such a proposal, and its client waits for a timeout. This member tries again.
+//! etcd drops such a proposal, and its client waits for a timeout. This member tries again. Later writes wait behind
+//! them, or one whose client has given up could overwrite its successor.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
 
@@ -19,34 +23,41 @@ pub struct Deferred {
 
 impl Deferred {
     /// Drops the entry if the queue is full.
-    pub fn push(&mut self, entry: Entry) {
+    pub fn push(&mut self, arrived: Instant, entry: Entry) {
         if self.entries.len() < MAX_ENTRIES && self.bytes < MAX_BYTES {
             self.bytes += entry.data.len();
-            self.entries.push((Instant::now(), entry));
+            self.entries.push((arrived, entry));
         }
     }
 
-    fn retain(&mut self, mut keep: impl FnMut(Instant, &Entry) -> bool) {
-        self.entries.retain(|(arrived, entry)| keep(*arrived, entry));
+    fn expire(&mut self, timeout: Duration) {
+        self.entries.retain(|(arrived, _)| arrived.elapsed() < timeout);
         self.bytes = self.entries.iter().map(|(_, entry)| entry.data.len()).sum();
     }
 }
 
 impl Driver {
+    /// Passes a proposal to Raft. Returns false if it has no effect, and may be repeated.
+    pub(super) fn propose(&mut self, kind: EntryKind, data: Bytes) -> bool {
+        let has_earlier = || self.deferred.entries.iter().any(|(_, entry)| entry.kind == EntryKind::Normal);
+        !(kind == EntryKind::Normal && has_earlier()) && self.propose_within_backlog(kind, data)
+    }
+
     /// A peer's client waits for a request timeout, unless the leader changes.
     pub(super) fn expire_deferred(&mut self) {
         let timeout =
             if self.raft.is_leader() { self.handle.request_timeout() } else { 2 * self.startup.options().election };
-        self.deferred.retain(|arrived, _| arrived.elapsed() < timeout);
+        self.deferred.expire(timeout);
     }
 
     pub(super) fn retry_deferred(&mut self) {
-        let mut deferred = std::mem::take(&mut self.deferred);
         // A change was validated against the membership before the pending one.
-        if self.raft.log().pending_change().is_some() {
-            deferred.retain(|_, entry| entry.kind == EntryKind::Normal);
+        let has_pending_change = self.raft.log().pending_change().is_some();
+        for (arrived, entry) in std::mem::take(&mut self.deferred).entries {
+            let is_stale = has_pending_change && entry.kind != EntryKind::Normal;
+            if !is_stale && !self.propose(entry.kind, entry.data.clone()) {
+                self.deferred.push(arrived, entry);
+            }
         }
-        deferred.retain(|_, entry| !self.propose(entry.kind, entry.data.clone()));
-        self.deferred = deferred;
     }
 }

@@ -38,8 +38,7 @@ impl Driver {
             }
             Command::Purge => {
                 // Purging the active segment would free nothing, and a follower's snapshot may not fit on the disk.
-                let applied = self.raft.log().applied();
-                self.start_flushing(applied - self.storage.wal.purge_index(0, applied));
+                self.start_flushing(self.storage.wal.purge_index(0, self.raft.log().applied()));
             }
             Command::Finalize => self.propose_finalize(),
             Command::Stop => self.exit = Some(Exit::Stopped),
@@ -97,9 +96,10 @@ impl Driver {
         let is_log_needed = self.raft.active_followers().any(|(_, progress)| progress.is_catching_up());
         let excess = WalExcess::find(wal, store, options.catchup_entries, log.applied(), is_log_needed);
         if excess.index > log.start().index {
-            self.start_flushing(log.applied() - excess.index);
+            self.start_flushing(excess.index);
         } else if is_due && !is_log_needed {
-            self.start_flushing(options.catchup_entries.max(self.lag_of_connected_followers()));
+            let kept = options.catchup_entries.max(self.lag_of_connected_followers());
+            self.start_flushing(log.applied().saturating_sub(kept));
         }
     }
 
@@ -126,7 +126,7 @@ impl Driver {
         } else if let Some(entry) = self.admit(entry)
             && !self.propose(entry.kind, entry.data.clone())
         {
-            self.deferred.push(entry);
+            self.deferred.push(Instant::now(), entry);
         }
     }
 }

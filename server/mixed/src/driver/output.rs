@@ -119,11 +119,11 @@ impl Driver {
         Ok(())
     }
 
-    /// Flushes the store, to purge all but the last `kept` applied entries afterwards.
-    pub(super) fn start_flushing(&mut self, kept: u64) {
+    /// Flushes the store, to purge the log through `purge_index` afterwards.
+    pub(super) fn start_flushing(&mut self, purge_index: u64) {
         (self.snapshot_index, self.is_flush_due) = (self.raft.log().applied(), false);
         let flush = self.storage.clone().flush();
-        self.flushing.spawn(async move { Ok(flush.await?.index.saturating_sub(kept)) });
+        self.flushing.spawn(async move { Ok(flush.await?.index.min(purge_index)) });
     }
 
     pub(super) async fn purge(&mut self, index: u64) -> Result<(), Error> {

@@ -155,6 +155,21 @@ async fn large_database_that_lacks_a_revision_is_reported_at_a_compaction() {
     assert_contains(&mixed.etcdctl(QUORATE, "takeover finalize").await.success().unwrap(), "Stage: native.");
 }
 
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn compaction_that_all_reject_starts_no_hash_of_large_database() {
+    let mut mixed = Mixed::start("3.6", 2, &[]).await;
+    grow(&mixed).await;
+    mixed.switch(&[QUORATE], Flavour::Quorate).await;
+    let mut client = mixed.client(ETCD).await;
+    let revision = put(&mut client, "").await;
+    client.compact(revision + 1, None).await.unwrap_err();
+    compact(&mut client, revision - 1).await;
+    // The member handles the rejected compaction before it hashes that one.
+    retry("the member's hash", async || (mixed.logged(QUORATE, HASHED) > 0).then_some(()).ok_or("none")).await;
+    assert_contains(&mixed.member(ETCD).get("/metrics").await.unwrap().1, NO_HASHES);
+}
+
 /// Fills the database beyond what etcd is asked to hash.
 async fn grow(mixed: &Mixed) {
     let mut client = mixed.client(ETCD).await;
