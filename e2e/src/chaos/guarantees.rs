@@ -40,16 +40,21 @@ pub fn panic(log: &str) -> Option<&str> {
     log.lines().find(|line| line.contains(r#""msg":"panicked""#) || line.contains("panicked at"))
 }
 
-/// Returns whether the log is that of an etcd leader that took seconds to revoke a lease.
+/// Returns whether the violation is the early expiry of a renewed lease, and the log shows that an etcd leader took
+/// seconds to revoke a lease between that renewal and the expiry.
 ///
 /// etcd holds its lessor's lock meanwhile. A renewal checks the expiry before it waits for that lock, so it can succeed
 /// although the leader has decided to revoke its lease.
-pub fn may_expire_leases_early(log: &str) -> bool {
+pub fn is_expiry_race_of_etcd(violation: &str, log: &str) -> bool {
+    let period = violation.split_once(" early, between ").and_then(|(_, period)| period.split_once(" and "));
+    let Some((renewed, expired)) = period else { return false };
     let mut is_leader = false;
     log.lines().take_while(|line| !line.contains(r#""msg":"starting Quorate""#)).any(|line| {
         is_leader = line.contains(" became leader at ") || is_leader && !line.contains(" became follower at ");
-        let took = line.split_once(r#""took":""#).and_then(|(_, rest)| rest.split_once("s\""));
-        is_leader && line.contains(" lease_revoke:") && took.is_some_and(|(seconds, _)| seconds.parse::<f64>().is_ok())
+        let field = |name: &str| line.split_once(&format!(r#""{name}":""#))?.1.split('"').next();
+        let took_seconds = || field("took").is_some_and(|took| took.trim_end_matches('s').parse::<f64>().is_ok());
+        let is_in_period = || field("ts").is_some_and(|time| (renewed..=expired).contains(&time));
+        is_leader && line.contains(" lease_revoke:") && took_seconds() && is_in_period()
     })
 }
 
@@ -87,10 +92,15 @@ mod tests {
     #[test]
     fn only_slow_revocations_of_etcd_leader_excuse_early_expiry() {
         let (leader, follower) = ("a became leader at term 2", "a became follower at term 3");
-        let slow = r#""took":"2.2s","request":"header:<ID:1> lease_revoke:<id:2>""#;
+        let slow = r#""ts":"10:05","took":"2.2s","request":"header:<ID:1> lease_revoke:<id:2>""#;
         let (fast, quorate) = (slow.replace("2.2s", "120ms"), r#""msg":"starting Quorate""#);
         let logs =
             [[follower, leader, slow], [leader, follower, slow], [leader, leader, &fast], [quorate, leader, slow]];
-        assert_eq!(logs.map(|lines| may_expire_leases_early(&lines.join("\n"))), [true, false, false, false]);
+        let excuses = |end: &str, log: [&str; 3]| is_expiry_race_of_etcd(&format!("lease 1 {end}"), &log.join("\n"));
+        let renewed = "expired 9s early, between 10:04 and 10:06";
+        assert_eq!(logs.map(|log| excuses(renewed, log)), [true, false, false, false]);
+        for other in ["expired 9s early", "expired 9s early, between 10:06 and 10:07"] {
+            assert!(!excuses(other, logs[0]), "{other}");
+        }
     }
 }

@@ -45,8 +45,8 @@ pub async fn run(trial: &Trial, server: &Path, timeouts: Timeouts) -> Result<Rep
     for (at, log) in logs(&cluster).enumerate() {
         report.violations.extend(guarantees::panic(&log).map(|panic| format!("m{at} {panic}")));
         report.violations.extend(cluster.members[at].crash.map(|status| format!("m{at} crashed: {status}")));
-        if guarantees::may_expire_leases_early(&log) {
-            report.violations.retain(|violation| !(violation.starts_with("lease ") && violation.ends_with(" early")));
+        for excused in report.violations.extract_if(.., |one| guarantees::is_expiry_race_of_etcd(one, &log)) {
+            println!("not a finding, because etcd's leader m{at} revoked leases slowly: {excused}");
         }
         report.logs.insert(format!("m{at}.log"), log);
     }

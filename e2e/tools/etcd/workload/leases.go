@@ -12,6 +12,12 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
+const (
+	renewedTTL = 10
+	// The format of `ts` in etcd's log.
+	logTime = "2006-01-02T15:04:05.000000Z0700"
+)
+
 type lease struct {
 	id clientv3.LeaseID
 	// The lease must not expire before this time, in nanoseconds since `started`.
@@ -33,10 +39,10 @@ func (l *lease) extend(from time.Duration, ttl int64) {
 	l.validUntil.raise(int64(from + time.Duration(ttl)*time.Second))
 }
 
-// expired checks that the lease has lasted for its TTL.
-func (l *lease) expired() {
+// expired checks that the lease has lasted for its TTL. A violation ends with `detail`.
+func (l *lease) expired(detail string) {
 	if early := time.Duration(l.validUntil.Load()) - time.Since(started); early > 0 {
-		violation("lease %x expired %v early", l.id, early)
+		violation("lease %x expired %v early%s", l.id, early, detail)
 	}
 }
 
@@ -46,7 +52,7 @@ func renewals(target string, client *clientv3.Client) probe {
 	return probe{target, "renewals", 500 * time.Millisecond, func(ctx context.Context) error {
 		held, sent := current.Load(), time.Since(started)
 		if held == nil {
-			granted, err := grant(ctx, client, 10)
+			granted, err := grant(ctx, client, renewedTTL)
 			current.CompareAndSwap(nil, granted)
 			return err
 		}
@@ -54,7 +60,8 @@ func renewals(target string, client *clientv3.Client) probe {
 		if err == nil {
 			held.extend(sent, response.TTL)
 		} else if errors.Is(err, rpctypes.ErrLeaseNotFound) && current.CompareAndSwap(held, nil) {
-			held.expired()
+			renewed := started.Add(time.Duration(held.validUntil.Load()) - renewedTTL*time.Second)
+			held.expired(fmt.Sprintf(", between %s and %s", renewed.Format(logTime), time.Now().Format(logTime)))
 		}
 		return err
 	}}
@@ -73,7 +80,7 @@ func expiries(target string, client *clientv3.Client) probe {
 		}
 		for sleep(ctx, 750*time.Millisecond) == nil {
 			if response, err := client.Get(ctx, key); err == nil && response.Count == 0 {
-				granted.expired()
+				granted.expired("")
 				return nil
 			}
 		}
