@@ -89,12 +89,6 @@ pub fn unowned_secret(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<Strin
 }
 
 impl DesiredSecret {
-    /// Returns whether none of the Secret's present CAs would remain.
-    pub fn replaces_ca(&self, found: &TlsSecret) -> bool {
-        let wanted = self.ca_bundle.fingerprints();
-        !found.ca_bundle.fingerprints().iter().any(|ca| wanted.contains(ca))
-    }
-
     /// Compares the Secret's current contents with the desired ones, for rotation planning.
     pub fn state(&self, found: Option<&TlsSecret>, now: Timestamp) -> SecretState {
         let current = found.map(|found| CurrentContents {

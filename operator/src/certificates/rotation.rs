@@ -167,8 +167,9 @@ impl CertReconciler<'_> {
                 .iter()
                 .filter_map(|entry| Some((entry.secret.clone(), tls_secret::read(find(secrets, &entry.secret)?).ok()?)))
                 .collect();
-            let replaces_ca =
-                |one: &&DesiredSecret| tls_secrets.get(&one.secret).is_some_and(|old| one.replaces_ca(old));
+            let replaces_ca = |one: &&DesiredSecret| {
+                tls_secrets.get(&one.secret).is_some_and(|old| one.ca_bundle.is_disjoint(&old.ca_bundle))
+            };
             if let Some(DesiredSecret { secret, .. }) = wanted.iter().find(replaces_ca).filter(|_| is_shared) {
                 let why = "the old members of bootstrap.join need it; undo the change, or wait for the cutover";
                 return Err(Error::Unusable(format!("Secret {secret} keeps its CA, because {why}")));

@@ -67,6 +67,10 @@ impl CaBundle {
         TrustStore::new(certificates, "ca.crt".to_owned()).map_err(|reason| format!("ca.crt: {reason}"))
     }
 
+    pub fn is_disjoint(&self, other: &Self) -> bool {
+        !self.0.iter().any(|ca| other.0.contains(ca))
+    }
+
     /// Returns the first eight bytes of each CA's SHA-256, in hexadecimal.
     pub fn fingerprints(&self) -> Vec<String> {
         self.0.iter().map(|der| hex(&Sha256::digest(der)[..8])).collect()

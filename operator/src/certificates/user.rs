@@ -28,8 +28,7 @@ impl UserIssuer {
 
     /// Returns whether a user's Secret has none of the cluster's CAs, as after the cluster was recreated.
     pub fn is_unknown_to(&self, found: &Secret) -> bool {
-        let known = tls_secret::read(found).map(|found| found.ca_bundle.fingerprints()).unwrap_or_default();
-        !self.client.ca_bundle.fingerprints().iter().any(|ca| known.contains(ca))
+        tls_secret::read(found).ok().is_none_or(|found| found.ca_bundle.is_disjoint(&self.client.ca_bundle))
     }
 
     /// Returns `ca.crt`, `tls.crt` and `tls.key`. The certificate in `found` is kept while it is right.

@@ -784,7 +784,9 @@ spec:
                 - started
                 type: object
               settingsHash:
-                description: Hash of the spec's and the Secrets' versions, and of the cluster's ID. If it changes after a failure, a backup starts at once.
+                description: |-
+                  Hash of the spec's and the Secrets' versions, and of the cluster's ID. If it changes after a failure, a backup
+                  starts at once.
                 nullable: true
                 type: string
               storedSize:

@@ -204,7 +204,8 @@ pub struct EtcdBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_needed_since: Option<Time>,
 
-    /// Hash of the spec's and the Secrets' versions, and of the cluster's ID. If it changes after a failure, a backup starts at once.
+    /// Hash of the spec's and the Secrets' versions, and of the cluster's ID. If it changes after a failure, a backup
+    /// starts at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_hash: Option<String>,
 

@@ -1,4 +1,4 @@
-//! Finds out which server each member runs. Only clusters with a takeover or a join are probed.
+//! Finds out which server each member runs.
 
 use futures::future::join_all;
 
@@ -7,9 +7,14 @@ use super::probe::Connections;
 use crate::crd::v1alpha1::EtcdCluster;
 use crate::observe::Member;
 
+/// Only clusters with a takeover or a join are probed.
+pub fn may_run_etcd(cluster: &EtcdCluster) -> bool {
+    cluster.takeover().is_some() || cluster.status.as_ref().is_some_and(|status| status.join.is_some())
+}
+
 /// Sets `server` in the status of each of `members` that responds.
 pub async fn probe(cluster: &EtcdCluster, members: &[Member], etcd: &mut EtcdState, connections: &Connections) {
-    if cluster.takeover().is_none() && cluster.status.as_ref().is_none_or(|status| status.join.is_none()) {
+    if !may_run_etcd(cluster) {
         return;
     }
     let statuses = match etcd {
