@@ -64,19 +64,27 @@ pub fn for_member(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, pa
 /// Returns the value of `--quota-backend-bytes`, or `None` for etcd's default of 2 GiB. `volume_bytes` is the size of
 /// the smallest PVC.
 ///
-/// A quota in the spec always wins. Otherwise the quota is half the volume and at most 2 GiB, which leaves space for
-/// the WAL and defragmentation. If the operator has automatically raised the quota beyond that, the raised value
-/// applies.
+/// A quota in the spec always wins. Otherwise it is the larger of [`default_quota`] and [`raised_quota`].
 fn quota(cluster: &EtcdCluster, volume_bytes: Option<f64>) -> Option<i64> {
     let given = cluster.spec.etcd.quota_backend_bytes;
     if given.is_some() {
         return given;
     }
-    let grown = cluster.status.as_ref().and_then(|status| status.maintenance.as_ref()?.quota_backend_bytes);
     let wanted = quantity::bytes(&cluster.spec.storage.size)?;
-    let half = volume_bytes.map_or(wanted, |present| present.min(wanted)) / 2.0;
-    let quota = half.min(DEFAULT_QUOTA).max(grown.unwrap_or_default() as f64);
+    let default = default_quota(volume_bytes.map_or(wanted, |present| present.min(wanted)));
+    let quota = default.max(raised_quota(cluster).unwrap_or_default() as f64);
     (quota != DEFAULT_QUOTA).then_some(quota.round_ties_even() as i64)
+}
+
+/// Returns half the volume and at most 2 GiB, which leaves space for the WAL and defragmentation.
+pub fn default_quota(volume_bytes: f64) -> f64 {
+    (volume_bytes / 2.0).min(DEFAULT_QUOTA)
+}
+
+/// Returns the quota that the operator has set as the data grew, unless the spec has one.
+pub fn raised_quota(cluster: &EtcdCluster) -> Option<i64> {
+    let raised = cluster.status.as_ref()?.maintenance.as_ref()?.quota_backend_bytes;
+    raised.filter(|_| cluster.spec.etcd.quota_backend_bytes.is_none())
 }
 
 /// Returns the effective backend quota in bytes.

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Resource, ResourceExt};
 
-use super::{inherited, member, name, quantity, requested_storage};
+use super::{flags, inherited, member, name, quantity, requested_storage};
 use crate::crd::label;
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdMember, EtcdRestore};
@@ -53,14 +53,17 @@ pub fn has_finalizer(pvc: &PersistentVolumeClaim) -> bool {
     pvc.finalizers().iter().any(|finalizer| finalizer == label::HELD)
 }
 
-/// Returns the size of a new PVC. With automatic expansion, it is at least as large as the existing ones.
+/// Returns the size of a new PVC. With automatic expansion, it is at least as large as the existing ones. It is at
+/// least twice a raised quota.
 pub fn size(cluster: &EtcdCluster) -> Quantity {
     let storage = &cluster.spec.storage;
     let present = cluster.status.as_ref().and_then(|status| status.volume_size.clone()).map(Quantity);
     let grown = present
         .zip(storage.max_size.clone())
         .map(|(present, limit)| if quantity::bytes(&present) <= quantity::bytes(&limit) { present } else { limit });
-    quantity::largest(grown.into_iter().chain([storage.size.clone()])).unwrap_or_else(|| storage.size.clone())
+    let for_quota = flags::raised_quota(cluster).map(|bytes| quantity::from_bytes(2.0 * bytes as f64));
+    quantity::largest(for_quota.into_iter().chain(grown).chain([storage.size.clone()]))
+        .unwrap_or_else(|| storage.size.clone())
 }
 
 /// Returns the operator's own annotations of a PVC.

@@ -1,5 +1,6 @@
 //! HTTP client for the PITR recorder and the migration mirror.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full, Limited};
@@ -69,21 +70,21 @@ struct ErrorResponse {
     message: String,
 }
 
-/// Returns the newest live Deployment pod whose label `key` has the value `name`.
-pub fn find_pod(store: &Store<Pod>, namespace: &str, key: &str, name: &str) -> Option<Pod> {
-    let is_match = |pod: &&std::sync::Arc<Pod>| {
+/// Returns the Deployment pods whose label `key` has the value `name`, including those that are still terminating.
+pub fn find_pods(store: &Store<Pod>, namespace: &str, key: &str, name: &str) -> Vec<Arc<Pod>> {
+    let is_match = |pod: &Arc<Pod>| {
         pod.namespace().as_deref() == Some(namespace)
             && pod.labels().get(key).is_some_and(|value| value == name)
             && pod.owner_references().iter().any(|owner| owner.kind == "ReplicaSet")
-            && !pod::is_terminating(pod)
             && !pod::has_terminated(pod)
     };
-    store
-        .state()
-        .iter()
-        .filter(is_match)
-        .map(|pod| (**pod).clone())
-        .max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0))
+    store.state().into_iter().filter(is_match).collect()
+}
+
+/// Returns the newest of [`find_pods`] that isn't terminating.
+pub fn find_pod(store: &Store<Pod>, namespace: &str, key: &str, name: &str) -> Option<Pod> {
+    let live = find_pods(store, namespace, key, name).into_iter().filter(|pod| !pod::is_terminating(pod));
+    live.max_by_key(|pod| pod.creation_timestamp()).map(Arc::unwrap_or_clone)
 }
 
 pub async fn status<T: for<'a> Deserialize<'a>>(pod: &Pod) -> Result<T, String> {

@@ -9,13 +9,14 @@ use quorate_proto::policy::GetResponse;
 
 use super::auth::{self, DeclaredAccounts};
 use super::readiness::{self, Readiness};
+use crate::crd::auth::{Access, AuthStatus};
 use crate::crd::policy::{Quota, Rules, UserLimit};
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::{
     AllowedNamespace, Authentication, EtcdCluster, EtcdUser, EtcdUserStatus, UserLimits, UserQuota,
 };
 use crate::desired;
-use crate::observe::members::auth::Password;
+use crate::observe::members::auth::{Accounts, Password};
 
 /// The cluster's status and its saved-state annotation list every account.
 const CLUSTER_LIMIT: Usage = Usage { users: 500, rule_bytes: 256 << 10 };
@@ -204,6 +205,15 @@ pub fn stale_limits(admitted: &[Admitted], found: &GetResponse) -> BTreeSet<Stri
     users.filter(|user| user.starts_with(desired::user::ACCOUNT_PREFIX) && !accounts.contains(*user)).cloned().collect()
 }
 
+/// Returns the prefixes that EtcdUsers could write whose roles a restore has brought back. Their quotas are back too.
+/// `known` lists the roles of the EtcdUsers that exist, or that the operator has just seen deleted.
+pub fn revived_prefixes(found: &Accounts, known: &AuthStatus) -> BTreeSet<String> {
+    let is_revived = |role: &String| role.starts_with(desired::user::ACCOUNT_PREFIX) && !known.roles.contains(role);
+    let permissions = found.roles.iter().filter(|(role, _)| is_revived(role)).flat_map(|(_, permissions)| permissions);
+    let writable = permissions.filter(|(_, access)| **access != Access::Read);
+    writable.filter_map(|((prefix, _), _)| String::from_utf8(prefix.clone()).ok()).collect()
+}
+
 /// A refusal is never `Stalled`, because another resource in the same `kubectl apply` may end it.
 pub fn status(user: &EtcdUser, refusal: Option<Refusal>, now: Timestamp) -> EtcdUserStatus {
     let (readiness, reason, message) = match refusal {
@@ -304,5 +314,21 @@ mod tests {
         let admitted = [Admitted { user: user("a", "a/"), password: Password::None }];
         let stale = stale_limits(&admitted, &GetResponse { user_limits, ..Default::default() });
         assert_eq!(Vec::from_iter(stale), ["etcduser/a/u/earlier"]);
+    }
+
+    #[test]
+    fn only_writable_prefixes_of_unknown_etcdusers_are_revived() {
+        let role = |name: &str, prefix: &str, access| {
+            (name.to_owned(), BTreeMap::from([((prefix.into(), Vec::new()), access)]))
+        };
+        let roles = BTreeMap::from([
+            role("etcduser/a/gone/1", "gone/", Access::ReadWrite),
+            role("etcduser/a/reader/2", "read/", Access::Read),
+            role("etcduser/a/known/3", "known/", Access::ReadWrite),
+            role("manual", "manual/", Access::ReadWrite),
+        ]);
+        let known = AuthStatus { roles: vec!["etcduser/a/known/3".to_owned()], ..AuthStatus::default() };
+        let revived = revived_prefixes(&Accounts { roles, ..Accounts::default() }, &known);
+        assert_eq!(Vec::from_iter(revived), ["gone/"]);
     }
 }

@@ -15,7 +15,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
 use super::user::Users;
-use super::{Context, patch_status};
+use super::{Context, patch_status, policy};
 use crate::certificates::rotation;
 use crate::crd::auth::{AuthStatus, ROOT};
 use crate::crd::condition::{self, Reason};
@@ -325,6 +325,10 @@ impl AuthSync<'_> {
             return Ok(Vec::new());
         }
         self.write_auth_status(status).await?;
+        if wanted.has_user_resources {
+            // Only the roles tell whose quotas these are, and they are about to be deleted.
+            policy::manage_quotas(cluster, plan::user::revived_prefixes(&found, status), self.context).await?;
+        }
         let mut applied = Vec::new();
         for change in changes {
             let result = self.apply_change(&change).await;

@@ -1,7 +1,7 @@
 //! Keeps the quotas, user limits and leader priorities of a cluster as declared. A failure shows only in the condition
 //! `PolicyReady`, and holds nothing else back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -131,6 +131,21 @@ async fn sync(world: &World, users: &Users, client: &Client, context: &Context) 
         Zone::Unknown(why) => Err(Error::ZoneUnknown { member, why }),
         Zone::Known(_) | Zone::Unscheduled => Ok(()),
     })
+}
+
+/// Records the quotas of these prefixes as managed, so that a later reconcile removes those that aren't declared.
+pub(super) async fn manage_quotas(
+    cluster: &EtcdCluster,
+    prefixes: BTreeSet<String>,
+    context: &Context,
+) -> kube::Result<()> {
+    if prefixes.is_empty() {
+        return Ok(());
+    }
+    let Some(cluster) = refetch(&context.client, cluster).await? else { return Ok(()) };
+    let recorded = cluster.status.as_ref().and_then(|status| status.policy.clone()?.ok()).unwrap_or_default();
+    let added = ManagedRules { quotas: prefixes, ..ManagedRules::default() };
+    record(&cluster, &recorded, &policy::write_ahead(&recorded, &added), context).await
 }
 
 /// Writes `status.policy`, or removes it if no rule is managed.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
-use k8s_openapi::api::core::v1::{ContainerPort, Secret};
+use k8s_openapi::api::core::v1::{ContainerPort, Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::ResourceExt;
 
@@ -55,6 +55,12 @@ pub fn recorder(
     command.variable("TMPDIR", worker::SPOOL_DIR.to_owned());
     let labels = worker::labels(label::SCHEDULE, &schedule.name_any());
     deployment(command, &spec.worker, owned_by(schedule, recorder_name(&schedule.name_any()), labels), image)
+}
+
+/// Returns the public keys for which a recorder's pod encrypts.
+pub fn recipients(pod: &Pod) -> impl Iterator<Item = &str> {
+    let arguments = pod.spec.iter().flat_map(|spec| &spec.containers).flat_map(|one| one.args.iter().flatten());
+    arguments.filter_map(|argument| argument.strip_prefix("--recipient="))
 }
 
 /// Returns the Deployment that copies all writes from another etcd to this cluster.

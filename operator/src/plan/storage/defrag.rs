@@ -358,6 +358,31 @@ mod tests {
     }
 
     #[test]
+    fn quota_and_new_pvcs_fit_the_data_on_retained_pvcs_that_exceed_the_spec() {
+        let mut sim = Sim::converged(3);
+        for pvc in sim.pvcs.values_mut() {
+            pvc.metadata.annotations = None;
+        }
+        sim.cluster.spec.storage.size = Quantity("64Mi".to_owned());
+        sim.converge();
+        assert_eq!(flags::quota_bytes(&sim.cluster, None), 32 << 20);
+
+        let before = sim.steps.len();
+        fill(&mut sim, 300, 300);
+        sim.alarms.insert((sim.follower(), Alarm::NoSpace));
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
+        let steps = ["RaiseQuota", "DeletePod", "DeletePod", "HandOver", "DeletePod", "ClearAlarm"];
+        assert_eq!(sim.step_kinds().split_off(before), steps);
+        assert_eq!(flags::quota_bytes(&sim.cluster, None), 512 << 20);
+
+        sim.scale(4);
+        sim.converge();
+        let mut sizes = pvc_sizes(&sim);
+        sizes.sort();
+        assert_eq!(sizes, ["1Gi", "8Gi", "8Gi", "8Gi"]);
+    }
+
+    #[test]
     fn full_volumes_expand_without_quorum() {
         let mut sim = Sim::converged(3);
         let ids: Vec<u64> = sim.entries.iter().map(|entry| entry.id).collect();

@@ -1,25 +1,34 @@
-//! Raises the backend quota as the data grows, within `storage.maxSize`.
+//! Raises the backend quota as the data grows, within `storage.maxSize` or the PVCs that exist.
 
 use super::volume;
 use crate::crd::condition::Reason;
 use crate::crd::status::Phase;
-use crate::desired::{flags, quantity};
+use crate::desired::{flags, quantity, requested_storage};
 use crate::observe::{ClusterView, World};
 use crate::plan::step::{Decision, Step, Summary};
 
 /// The quota is raised when the data reaches this percentage of it.
 const RAISE_THRESHOLD_PERCENT: i64 = 75;
 
-/// Returns the larger quota that the data needs, in bytes, if the spec allows one. It is at most half of
-/// `storage.maxSize`.
+/// Returns the larger quota that the data needs, in bytes, if one is allowed.
 pub fn next_quota(world: &World, view: &ClusterView) -> Option<i64> {
-    let limit = quantity::bytes(world.cluster.spec.storage.max_size.as_ref()?)? as i64 / 2;
+    let limit = max_quota(world)?;
     let current = flags::quota_bytes(&world.cluster, volume::min_size_bytes(world));
     let data = view.statuses.values().map(|status| status.in_use_bytes).max()?;
-    let is_filled = data.saturating_mul(100) >= current.saturating_mul(RAISE_THRESHOLD_PERCENT);
-    let next = current.saturating_mul(2).min(limit);
+    let has_space = |quota: &i64| data.saturating_mul(100) < quota.saturating_mul(RAISE_THRESHOLD_PERCENT);
+    let doubled = std::iter::successors(Some(current.max(1)), |quota| quota.checked_mul(2));
+    let next = doubled.take_while(|quota| *quota < limit).find(has_space).unwrap_or(limit);
     let may_grow = world.cluster.spec.etcd.quota_backend_bytes.is_none() && world.has_volumes();
-    (may_grow && is_filled && next > current).then_some(next)
+    (may_grow && !has_space(&current) && next > current).then_some(next)
+}
+
+/// Returns half of `storage.maxSize`, or the default quota of PVCs that are larger than the spec says, if that is more.
+/// A cluster that starts from retained PVCs may have more data than its manifest provides for.
+fn max_quota(world: &World) -> Option<i64> {
+    let declared = world.cluster.spec.storage.max_size.as_ref().and_then(quantity::bytes).map(|bytes| bytes / 2.0);
+    let are_kept = volume::pvcs(world).all(|pvc| requested_storage::is_kept(&world.cluster, pvc));
+    let present = volume::min_size_bytes(world).filter(|_| are_kept).map(flags::default_quota);
+    declared.into_iter().chain(present).map(|bytes| bytes as i64).max()
 }
 
 /// Raises the quota once every volume is at least twice as large as the new quota.
@@ -45,7 +54,7 @@ mod tests {
     fn default_quota_is_raised_only_if_every_volume_has_space() {
         let filled = With(|world| {
             world.cluster.spec.storage.max_size = from_json(json!("12Gi"));
-            status_mut(world, 0).in_use_bytes = 4 << 30;
+            status_mut(world, 0).in_use_bytes = 2 << 30;
         });
         let explicit = With(|world| world.cluster.spec.etcd.quota_backend_bytes = Some(2 << 30));
         let small = With(|world| {

@@ -87,7 +87,7 @@ fn resize_error(pvc: &PersistentVolumeClaim) -> String {
     resize_error.and_then(|found| Some(format!(" ({})", found.message.as_ref()?))).unwrap_or_default()
 }
 
-fn pvcs(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
+pub(super) fn pvcs(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
     world.members.iter().filter_map(|member| member.pvc.as_ref())
 }
 

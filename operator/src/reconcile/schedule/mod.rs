@@ -19,7 +19,7 @@ use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
 use crate::desired::backup::worker::{self, BackupCommand};
 use crate::observe::{follower as observed, pod, secret_versions, source};
-use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision};
+use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision, key_change};
 use crate::plan::backup::{REFERENCE_MISSING, auto_bootstrap, recovery_point};
 use crate::{act, digest, events};
 
@@ -39,9 +39,10 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     context.metrics.record_schedule(&schedule, &before, recovery_point::deadline(&schedule, &before), None);
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
     // A failure to create the PITR recorder or a restore drill must not block backups.
-    let recorder = match sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await {
-        Ok(recorder) => recorder,
-        Err(error) => Some(Err(log_error(&schedule, &error))),
+    let recorder_pods = observed::find_pods(&context.caches.pods, &namespace, label::SCHEDULE, &schedule.name_any());
+    let (recorder, key_change) = match sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await {
+        Ok(recorder) => (recorder, key_change::blocker(&schedule, &recorder_pods, Timestamp::now())),
+        Err(error) => (Some(Err(log_error(&schedule, &error))), None),
     };
     let backups = scheduled_backups(&schedule, &namespace, &context);
     let (drill, drill_delay) = match drill::run(&schedule, cluster.as_deref(), &backups, &context).await {
@@ -53,7 +54,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     };
     let observed = ObservedSchedule {
         schedule: &schedule,
-        blocker: blocked_reason(&schedule, cluster.as_deref(), &namespace, &context).await?,
+        blocker: blocked_reason(&schedule, cluster.as_deref(), &namespace, &context).await?.or(key_change),
         cluster_id: cluster.as_deref().and_then(EtcdCluster::formed_id).map(|id| format!("{id:x}")),
         auto_since: cluster.as_deref().and_then(|one| Some(one.spec.auto_bootstrap().and(one.creation_timestamp())?.0)),
         auto_mismatch: (cluster.as_deref())

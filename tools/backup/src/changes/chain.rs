@@ -37,8 +37,11 @@ pub enum RecoveryTarget {
 impl RecoveryTarget {
     /// Returns whether the named chunk may be needed to reach this target from a backup at `revision`.
     pub fn may_need(self, name: &ChunkName, revision: i64) -> bool {
-        let is_beyond = matches!(self, Self::Revision(until) if name.after >= until);
-        name.last >= revision && !is_beyond
+        match self {
+            Self::Revision(until) => name.last > revision && name.after < until,
+            // A chunk without later rows still has timestamps.
+            Self::UnixMs(_) => name.last >= revision,
+        }
     }
 }
 

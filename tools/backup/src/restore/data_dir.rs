@@ -358,6 +358,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn replaced_key_is_needed_only_for_changes_after_the_backup() {
+        for target in [RecoveryTarget::Revision(9), RecoveryTarget::UnixMs(9000)] {
+            for (last_with_old_key, expected) in [(4, Ok(9)), (5, Err(crate::report::Reason::KeyMissing))] {
+                let (root, store) = (tempfile::tempdir().unwrap(), Arc::new(InMemory::new()));
+                let [old, new] = [(); 2].map(|()| age::x25519::Identity::generate()).map(|identity| {
+                    let recipients = vec![identity.to_public()];
+                    let keys = crate::codec::DecryptionKeys { identities: vec![identity] };
+                    ChunkStore::new(store.clone(), 7).with_encryption(recipients, keys)
+                });
+                store_chunk(&old, 2, last_with_old_key).await;
+                store_chunk(&new, last_with_old_key, 9).await;
+                let outcome = restore(&new_member(root.path().join("data")), &new, target).await;
+                let found = outcome.map(|outcome| outcome.written.latest).map_err(|error| error.reason());
+                assert_eq!(found, expected, "{target:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn change_log_gap_aborts_restore_and_reports_last_reachable_point() {
         let root = tempfile::tempdir().unwrap();
         let chunk_store = ChunkStore::new(Arc::new(InMemory::new()), 7);

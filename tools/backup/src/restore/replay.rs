@@ -17,6 +17,7 @@ use crate::changes::{
     Chunk, ChunkChain, ChunkName, ChunkRelevance, ChunkStore, ChunkStoreError, Lease, RecoveryPoint, RecoveryTarget,
     RowDigest,
 };
+use crate::report::Reason;
 
 /// Maximum number of chunks queued for replay. A chunk holds at most 4 MiB, unless a single watch response was larger.
 const QUEUED_MAX: usize = 1;
@@ -93,8 +94,12 @@ impl Replay {
         let (sender, chunks) = mpsc::channel(QUEUED_MAX);
         let wanted: Vec<_> = names.into_iter().filter(move |name| target.may_need(name, revision)).collect();
         tokio::spawn(async move {
-            let mut fetched = pin!(chunk_store.read_all(wanted));
-            while let Some(chunk) = fetched.next().await {
+            let mut fetched = pin!(chunk_store.read_all(wanted.clone()).zip(futures::stream::iter(wanted)));
+            while let Some((chunk, name)) = fetched.next().await {
+                // The backup has the rows of this chunk, which may be from before a change of the recipients.
+                if name.last == revision && chunk.as_ref().is_err_and(|error| error.reason() == Reason::KeyMissing) {
+                    continue;
+                }
                 if sender.send(chunk).await.is_err() {
                     break;
                 }

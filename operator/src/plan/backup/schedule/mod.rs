@@ -1,9 +1,10 @@
 //! Plans the next action for an `EtcdBackupSchedule`.
 //!
 //! - [`history`]: its finished backups. [`status`]: its conditions.
-//! - [`unscheduled`]: backups that it takes before they are due.
+//! - [`unscheduled`]: backups that it takes before they are due. [`key_change`]: backups that must wait.
 
 mod history;
+pub mod key_change;
 mod status;
 mod unscheduled;
 
