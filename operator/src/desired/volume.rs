@@ -12,6 +12,8 @@ use crate::crd::label;
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdMember, EtcdRestore};
 
+const MIB: f64 = 1_048_576.0;
+
 /// Returns a PVC's owner references: the EtcdCluster if `reclaim.onDelete` is `Delete`. Otherwise there are none, so
 /// the PVC outlives its member and the cluster.
 ///
@@ -53,17 +55,29 @@ pub fn has_finalizer(pvc: &PersistentVolumeClaim) -> bool {
     pvc.finalizers().iter().any(|finalizer| finalizer == label::HELD)
 }
 
-/// Returns the size of a new PVC. With automatic expansion, it is at least as large as the existing ones. It is at
-/// least twice a raised quota.
+/// Returns the size of a new PVC. With automatic expansion, it is at least as large as the existing ones.
 pub fn size(cluster: &EtcdCluster) -> Quantity {
     let storage = &cluster.spec.storage;
     let present = cluster.status.as_ref().and_then(|status| status.volume_size.clone()).map(Quantity);
     let grown = present
         .zip(storage.max_size.clone())
         .map(|(present, limit)| if quantity::bytes(&present) <= quantity::bytes(&limit) { present } else { limit });
-    let for_quota = flags::raised_quota(cluster).map(|bytes| quantity::from_bytes(2.0 * bytes as f64));
-    quantity::largest(for_quota.into_iter().chain(grown).chain([storage.size.clone()]))
-        .unwrap_or_else(|| storage.size.clone())
+    let sizes = size_for_data(cluster).into_iter().chain(grown).chain([storage.size.clone()]);
+    quantity::largest(sizes).unwrap_or_else(|| storage.size.clone())
+}
+
+/// Returns a size that allows the same quota as the existing PVCs, if the data has outgrown `storage.size`.
+fn size_for_data(cluster: &EtcdCluster) -> Option<Quantity> {
+    let bytes = |size: &Option<String>| quantity::bytes(&Quantity(size.clone()?));
+    let (status, raised) = (cluster.status.as_ref()?, flags::raised_quota(cluster).map(|quota| quota as f64));
+    // The rule for an edit of the size.
+    let fits = bytes(&status.database_size).map(|data| 4.0 * data) <= quantity::bytes(&cluster.spec.storage.size);
+    let present = bytes(&status.volume_size).filter(|_| !fits).map(flags::default_quota);
+    present
+        .into_iter()
+        .chain(raised)
+        .reduce(f64::max)
+        .map(|quota| quantity::from_bytes((2.0 * quota / MIB).floor() * MIB))
 }
 
 /// Returns the operator's own annotations of a PVC.

@@ -9,14 +9,13 @@ use quorate_proto::policy::GetResponse;
 
 use super::auth::{self, DeclaredAccounts};
 use super::readiness::{self, Readiness};
-use crate::crd::auth::{Access, AuthStatus};
 use crate::crd::policy::{Quota, Rules, UserLimit};
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::{
     AllowedNamespace, Authentication, EtcdCluster, EtcdUser, EtcdUserStatus, UserLimits, UserQuota,
 };
 use crate::desired;
-use crate::observe::members::auth::{Accounts, Password};
+use crate::observe::members::auth::{Accounts, Password, Permissions};
 
 /// The cluster's status and its saved-state annotation list every account.
 const CLUSTER_LIMIT: Usage = Usage { users: 500, rule_bytes: 256 << 10 };
@@ -24,6 +23,8 @@ const CLUSTER_LIMIT: Usage = Usage { users: 500, rule_bytes: 256 << 10 };
 const NAMESPACE_LIMIT: Usage = Usage { users: 100, rule_bytes: 32 << 10 };
 /// Size of a quota in the policy without its prefix, rounded up. The server accepts a policy of 512 KiB.
 const QUOTA_BYTES: usize = 128;
+/// Ends the key of a redundant permission, which records in the data that the prefix's quota is an EtcdUser's.
+const QUOTA_MARKER: &str = "quorate.io/quota";
 
 #[derive(Clone, Copy, Default)]
 struct Usage {
@@ -170,9 +171,10 @@ pub fn add_accounts(accounts: &mut DeclaredAccounts, admitted: &[Admitted]) {
     for Admitted { user, password } in admitted {
         let name = desired::user::account(user);
         let range = |prefix: &str| (prefix.as_bytes().to_vec(), prefix_end(prefix.as_bytes()).into());
-        accounts
-            .roles
-            .insert(name.clone(), user.spec.prefixes.iter().map(|one| (range(&one.prefix), one.access)).collect());
+        let prefixes = user.spec.prefixes.iter().map(|one| (range(&one.prefix), one.access));
+        let markers = user.spec.prefixes.iter().filter(|one| one.quota.is_some());
+        let markers = markers.map(|one| ((format!("{}{QUOTA_MARKER}", one.prefix).into(), Vec::new()), one.access));
+        accounts.roles.insert(name.clone(), prefixes.chain(markers).collect());
         accounts.users.insert(name.clone(), auth::User { password: password.clone(), roles: BTreeSet::from([name]) });
     }
     accounts.has_user_resources = true;
@@ -205,13 +207,14 @@ pub fn stale_limits(admitted: &[Admitted], found: &GetResponse) -> BTreeSet<Stri
     users.filter(|user| user.starts_with(desired::user::ACCOUNT_PREFIX) && !accounts.contains(*user)).cloned().collect()
 }
 
-/// Returns the prefixes that EtcdUsers could write whose roles a restore has brought back. Their quotas are back too.
-/// `known` lists the roles of the EtcdUsers that exist, or that the operator has just seen deleted.
-pub fn revived_prefixes(found: &Accounts, known: &AuthStatus) -> BTreeSet<String> {
-    let is_revived = |role: &String| role.starts_with(desired::user::ACCOUNT_PREFIX) && !known.roles.contains(role);
-    let permissions = found.roles.iter().filter(|(role, _)| is_revived(role)).flat_map(|(_, permissions)| permissions);
-    let writable = permissions.filter(|(_, access)| **access != Access::Read);
-    writable.filter_map(|((prefix, _), _)| String::from_utf8(prefix.clone()).ok()).collect()
+/// Returns the prefixes whose quotas were set for EtcdUsers that no longer declare them. A restore brings those back.
+pub fn abandoned_quotas(wanted: &DeclaredAccounts, found: &Accounts) -> BTreeSet<String> {
+    let marked = |roles: &BTreeMap<String, Permissions>| -> BTreeSet<String> {
+        let own = roles.iter().filter(|(role, _)| role.starts_with(desired::user::ACCOUNT_PREFIX));
+        let keys = own.flat_map(|(_, permissions)| permissions.keys()).filter(|(_, end)| end.is_empty());
+        keys.filter_map(|(key, _)| Some(str::from_utf8(key).ok()?.strip_suffix(QUOTA_MARKER)?.to_owned())).collect()
+    };
+    &marked(&found.roles) - &marked(&wanted.roles)
 }
 
 /// A refusal is never `Stalled`, because another resource in the same `kubectl apply` may end it.
@@ -317,18 +320,20 @@ mod tests {
     }
 
     #[test]
-    fn only_writable_prefixes_of_unknown_etcdusers_are_revived() {
-        let role = |name: &str, prefix: &str, access| {
-            (name.to_owned(), BTreeMap::from([((prefix.into(), Vec::new()), access)]))
+    fn only_quotas_that_an_etcduser_has_declared_are_abandoned() {
+        let accounts = |prefixes: &[(&str, bool)], uid: &str| {
+            let mut accounts = auth::declared_accounts(&cluster(json!({})).spec.auth, "", |_, _| Password::None);
+            for (prefix, has_quota) in prefixes {
+                let mut user = user(&prefix.replace('/', ""), prefix);
+                user.metadata.uid = Some(uid.to_owned());
+                user.spec.prefixes[0].quota.take_if(|_| !has_quota);
+                add_accounts(&mut accounts, &[Admitted { user, password: Password::None }]);
+            }
+            accounts
         };
-        let roles = BTreeMap::from([
-            role("etcduser/a/gone/1", "gone/", Access::ReadWrite),
-            role("etcduser/a/reader/2", "read/", Access::Read),
-            role("etcduser/a/known/3", "known/", Access::ReadWrite),
-            role("manual", "manual/", Access::ReadWrite),
-        ]);
-        let known = AuthStatus { roles: vec!["etcduser/a/known/3".to_owned()], ..AuthStatus::default() };
-        let revived = revived_prefixes(&Accounts { roles, ..Accounts::default() }, &known);
-        assert_eq!(Vec::from_iter(revived), ["gone/"]);
+        let restored = accounts(&[("gone/", true), ("edited/", true), ("same/", true), ("manual/", false)], "old");
+        let wanted = accounts(&[("edited/", false), ("same/", true), ("manual/", false)], "new");
+        let abandoned = abandoned_quotas(&wanted, &Accounts { roles: restored.roles, ..Accounts::default() });
+        assert_eq!(Vec::from_iter(abandoned), ["edited/", "gone/"]);
     }
 }

@@ -326,8 +326,8 @@ impl AuthSync<'_> {
         }
         self.write_auth_status(status).await?;
         if wanted.has_user_resources {
-            // Only the roles tell whose quotas these are, and they are about to be deleted.
-            policy::manage_quotas(cluster, plan::user::revived_prefixes(&found, status), self.context).await?;
+            // Only the roles tell whose quotas these are, and they are about to change.
+            policy::manage_quotas(cluster, plan::user::abandoned_quotas(wanted, &found), self.context).await?;
         }
         let mut applied = Vec::new();
         for change in changes {

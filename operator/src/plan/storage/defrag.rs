@@ -367,19 +367,16 @@ mod tests {
         sim.converge();
         assert_eq!(flags::quota_bytes(&sim.cluster, None), 32 << 20);
 
-        let before = sim.steps.len();
         fill(&mut sim, 300, 300);
         sim.alarms.insert((sim.follower(), Alarm::NoSpace));
-        assert_eq!(sim.converge().summary.phase, Phase::Running);
-        let steps = ["RaiseQuota", "DeletePod", "DeletePod", "HandOver", "DeletePod", "ClearAlarm"];
-        assert_eq!(sim.step_kinds().split_off(before), steps);
-        assert_eq!(flags::quota_bytes(&sim.cluster, None), 512 << 20);
-
+        sim.cluster.status.as_mut().unwrap().database_size = Some("300Mi".to_owned());
         sim.scale(4);
-        sim.converge();
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
+        assert_eq!(sim.step_kinds().iter().filter(|kind| **kind == "RaiseQuota").count(), 1);
+        assert_eq!(flags::quota_bytes(&sim.cluster, None), 512 << 20);
         let mut sizes = pvc_sizes(&sim);
         sizes.sort();
-        assert_eq!(sizes, ["1Gi", "8Gi", "8Gi", "8Gi"]);
+        assert_eq!(sizes, ["4Gi", "8Gi", "8Gi", "8Gi"]);
     }
 
     #[test]

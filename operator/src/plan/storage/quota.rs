@@ -31,16 +31,18 @@ fn max_quota(world: &World) -> Option<i64> {
     declared.into_iter().chain(present).map(|bytes| bytes as i64).max()
 }
 
-/// Raises the quota once every volume is at least twice as large as the new quota.
+/// Raises the quota once every volume is at least twice as large as the new quota. Until then, it goes as far as the
+/// volumes allow if that doubles it, because their expansion may fail.
 pub fn raise(world: &World, view: &ClusterView) -> Option<Decision> {
-    let bytes = next_quota(world, view)?;
-    let capacity = quantity::bytes(&volume::min_size(world)?)?;
+    let (needed, capacity) = (next_quota(world, view)?, volume::min_size_bytes(world)?);
+    let bytes = needed.min(capacity as i64 / 2);
     let message = format!(
         "the data takes most of the database's quota, which grows to {}; the members restart with it, one by one",
         quantity::from_bytes(bytes as f64).0
     );
     let summary = Summary::new(Phase::Changing, Reason::RollingOut, message);
-    (capacity >= 2.0 * bytes as f64).then(|| summary.with_step(Step::RaiseQuota { bytes }))
+    (bytes == needed || bytes / 2 >= flags::quota_bytes(&world.cluster, Some(capacity)))
+        .then(|| summary.with_step(Step::RaiseQuota { bytes }))
 }
 
 #[cfg(test)]
@@ -54,7 +56,7 @@ mod tests {
     fn default_quota_is_raised_only_if_every_volume_has_space() {
         let filled = With(|world| {
             world.cluster.spec.storage.max_size = from_json(json!("12Gi"));
-            status_mut(world, 0).in_use_bytes = 2 << 30;
+            status_mut(world, 0).in_use_bytes = 4 << 30;
         });
         let explicit = With(|world| world.cluster.spec.etcd.quota_backend_bytes = Some(2 << 30));
         let small = With(|world| {

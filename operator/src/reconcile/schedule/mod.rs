@@ -40,10 +40,11 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
     // A failure to create the PITR recorder or a restore drill must not block backups.
     let recorder_pods = observed::find_pods(&context.caches.pods, &namespace, label::SCHEDULE, &schedule.name_any());
-    let (recorder, key_change) = match sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await {
-        Ok(recorder) => (recorder, key_change::blocker(&schedule, &recorder_pods, Timestamp::now())),
-        Err(error) => (Some(Err(log_error(&schedule, &error))), None),
-    };
+    let recorder = sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await;
+    // After a rejection, the outdated recorder may run for good.
+    let is_rejected = matches!(&recorder, Err(Error::Kubernetes(error)) if act::is_rejection(error));
+    let key_change = key_change::blocker(&schedule, &recorder_pods, Timestamp::now()).filter(|_| !is_rejected);
+    let recorder = recorder.unwrap_or_else(|error| Some(Err(log_error(&schedule, &error))));
     let backups = scheduled_backups(&schedule, &namespace, &context);
     let (drill, drill_delay) = match drill::run(&schedule, cluster.as_deref(), &backups, &context).await {
         Ok(result) => result,

@@ -307,46 +307,58 @@ mod tests {
         }
     }
 
+    fn silent_stream() -> Body {
+        Body::from_stream(futures::stream::pending::<std::io::Result<Vec<u8>>>())
+    }
+
+    /// Adds a peer that serves the streams sent to the channel in turn, and refuses other requests. The first is silent.
+    async fn node_with_silent_peer() -> (Node, Arc<Peer>, std::sync::mpsc::Sender<Body>) {
+        let timing = Timing::new(Duration::from_millis(10), Duration::from_millis(100));
+        let timing = Timing { inactivity: Duration::from_millis(200), connect: TIMEOUT, ..timing };
+        let (node, mut headers) = (Node::start_with(7, 1, timing).await, http::HeaderMap::new());
+        Node::start(7, 2).await.transport.0.local.add_headers(&mut headers);
+        let (streams, unserved) = std::sync::mpsc::channel();
+        streams.send(silent_stream()).unwrap();
+        let unserved = Arc::new(Mutex::new(unserved));
+        let stream = move || std::future::ready((headers, unserved.lock().try_recv().or(Err(StatusCode::NOT_FOUND))));
+        let router = Router::new().route("/raft/stream/message/1", axum::routing::get(stream));
+        let peer = node.add(&serve(2, router).await);
+        (node, peer, streams)
+    }
+
+    /// Opens a stream to the peer. Sends an append, and then a vote request, which is never withheld.
+    async fn gets_appends(peer: &Arc<Peer>) -> bool {
+        let stream = peer.clone().open_stream(Stream::Message, Server { is_quorate: false, version: VERSION });
+        let mut stream = frame::Reader::new(stream, TIMEOUT, peer.meter.clone());
+        let vote = Message { kind: Kind::Vote.into(), ..append(2) };
+        [append(2), vote.clone()].into_iter().for_each(|message| peer.send(message));
+        stream.message().await.unwrap() != vote
+    }
+
     #[tokio::test]
     async fn appends_are_withheld_until_stalled_stream_is_replaced_or_peer_is_back_and_refuses() {
         for is_replaced in [true, false] {
-            let timing = Timing::new(Duration::from_millis(10), Duration::from_millis(100));
-            let timing = Timing { inactivity: Duration::from_millis(200), connect: TIMEOUT, ..timing };
-            let (node, mut headers) = (Node::start_with(7, 1, timing).await, http::HeaderMap::new());
-            Node::start(7, 2).await.transport.0.local.add_headers(&mut headers);
-            // The peer serves these streams in turn, and refuses further requests.
-            let (streams, unserved) = std::sync::mpsc::channel::<Body>();
-            let silent = || Body::from_stream(futures::stream::pending::<std::io::Result<Vec<u8>>>());
-            streams.send(silent()).unwrap();
-            let unserved = Arc::new(Mutex::new(unserved));
-            let stream =
-                move || std::future::ready((headers, unserved.lock().try_recv().or(Err(StatusCode::NOT_FOUND))));
-            let router = Router::new().route("/raft/stream/message/1", axum::routing::get(stream));
-            let (peer, etcd) = (node.add(&serve(2, router).await), Server { is_quorate: false, version: VERSION });
+            let (_node, peer, streams) = node_with_silent_peer().await;
             peer.unresponsive.notified().await;
-
-            let mut sent =
-                frame::Reader::new(peer.clone().open_stream(Stream::Message, etcd), TIMEOUT, peer.meter.clone());
-            let vote = Message { kind: Kind::Vote.into(), ..append(2) };
-            [append(2), vote.clone()].into_iter().for_each(|message| peer.send(message));
-            assert_eq!(sent.message().await.unwrap(), vote);
-            if is_replaced {
-                streams.send(silent()).unwrap();
-            } else {
-                peer.on_request(etcd);
-            }
-            let repeat = async {
-                loop {
-                    peer.send(append(2));
-                    tokio::time::sleep(timing.heartbeat).await;
+            // Each of them stalls again.
+            (0..if is_replaced { 1000 } else { 0 }).for_each(|_| streams.send(silent_stream()).unwrap());
+            assert!(!gets_appends(&peer).await);
+            let resumed = async {
+                while !gets_appends(&peer).await {
+                    tokio::task::yield_now().await
                 }
             };
-            let received = async { while sent.message().await.unwrap() != append(2) {} };
-            tokio::select! {
-                () = repeat => {}
-                result = tokio::time::timeout(TIMEOUT, received) => result.unwrap(),
-            }
+            tokio::time::timeout(TIMEOUT, resumed).await.unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn peer_that_posts_gets_appends_although_its_stream_is_silent() {
+        let (node, peer, _streams) = node_with_silent_peer().await;
+        let (silence, poster) = (peer.unresponsive.notified(), Node::start(7, 2).await);
+        poster.add(&node.member).client.call(client::post(routes::MESSAGE_PATH, &append(1)).unwrap()).await.unwrap();
+        silence.await;
+        assert!(gets_appends(&peer).await);
     }
 
     #[tokio::test(start_paused = true)]

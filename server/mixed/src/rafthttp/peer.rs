@@ -59,6 +59,7 @@ struct State {
     server: Option<Server>,
     active_since: Option<Instant>,
     stall: Stall,
+    last_post: Option<Instant>,
     /// The connection on which a silent stream from the peer is requested again, by [`Stream`].
     successors: [Option<Connection>; 2],
     has_full_disk: bool,
@@ -132,10 +133,14 @@ impl Peer {
         state.streams.iter().chain(&state.suspect).flatten().any(|(queue, _)| queue.is_open())
     }
 
-    pub fn on_request(&self, server: Server) {
+    pub fn set_server(&self, server: Server) {
+        self.state.lock().server = Some(server);
+    }
+
+    /// A peer posts its messages only once it has given up its stream, as after a NAT has reset it.
+    pub fn on_post(&self) {
         let mut state = self.state.lock();
-        state.server = Some(server);
-        state.stall.on_request();
+        (state.stall, state.last_post) = (Stall::None, Some(Instant::now()));
     }
 
     pub fn send(&self, message: Message) {
@@ -160,6 +165,7 @@ impl Peer {
     pub fn open_stream(self: Arc<Self>, stream: Stream, server: Server) -> Body {
         let (sender, receiver) = queue::new(STREAM_CAPACITY);
         self.state.lock().streams[stream as usize] = Some((sender, server));
+        self.state.lock().stall.on_stream_request();
         self.redial[stream as usize].notify_one();
         let mut is_full = self.local.has_full_disk.subscribe();
         if *is_full.borrow() {
@@ -270,7 +276,7 @@ impl Peer {
         self.client.check_serving(connection).await?;
         let request = Request::get(format!("{}/{:x}", stream.path(), self.local.id())).body(Body::empty())?;
         let response = timeout(timing.inactivity, self.client.send(connection, request)).await??;
-        self.state.lock().server = Some(self.local.identify(response.headers())?);
+        self.set_server(self.local.identify(response.headers())?);
         let state = (self.clone(), response.into_body().into_data_stream());
         let chunks = futures::stream::unfold(state, move |(peer, mut body)| async move {
             Some((peer.next_chunk(stream, &mut body).await?, (peer, body)))
@@ -284,7 +290,9 @@ impl Peer {
         if let Ok(chunk) = timeout(STALLED_AFTER.min(inactivity), body.next()).await {
             return chunk;
         }
-        self.set_stall(stream, Stall::Silent);
+        if self.state.lock().last_post.is_none_or(|posted| posted.elapsed() > STALLED_AFTER) {
+            self.set_stall(stream, Stall::Silent);
+        }
         if let Ok(chunk) = timeout(inactivity.saturating_sub(STALLED_AFTER), body.next()).await {
             self.set_stall(stream, Stall::None);
             return chunk;

@@ -96,7 +96,7 @@ impl Sender {
         let id = id.ok_or(Error::Invalid("X-Server-From must be the ID of another member"))?;
         let urls: Vec<String> = header(headers, URLS_HEADER).split_terminator(',').map(str::to_owned).collect();
         let peer = transport.peer_or_start(id, &urls)?;
-        peer.on_request(server);
+        peer.set_server(server);
         // etcd's POSTs name the receiver only in the message.
         match id_header(headers, TO_HEADER) {
             Some(to) if to != local.id() => Err(Error::OtherMember),
@@ -132,6 +132,7 @@ async fn receive_message(Sender { peer, .. }: Sender, body: Body) -> Result<Stat
     peer.meter.received(body.len() as u64);
     // Decoding a slice copies the entries out of the connection's buffer.
     let message = Message::decode(&body[..]).inspect_err(|_| peer.local.options.observer.receive_failed(peer.id))?;
+    peer.on_post();
     peer.local.deliver(message).await?;
     Ok(StatusCode::NO_CONTENT)
 }

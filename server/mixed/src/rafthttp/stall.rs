@@ -17,12 +17,12 @@ pub enum Stall {
     #[default]
     None,
     Silent,
-    /// The peer has sent a request since.
+    /// The peer has requested a stream since.
     PeerIsBack,
 }
 
 impl Stall {
-    pub fn on_request(&mut self) {
+    pub fn on_stream_request(&mut self) {
         if *self == Self::Silent {
             *self = Self::PeerIsBack;
         }

@@ -100,6 +100,11 @@ pub fn next(observed: &ObservedSchedule<'_>) -> ScheduleDecision {
     decision.status.next_time = Some(times.next.to_string());
     if let Some((reason, message)) = &observed.blocker {
         decision.wait = BLOCKED_RETRY_INTERVAL;
+        // The edit must still restart that backup afterwards.
+        if observed.backups.iter().any(|backup| is_unfinished(backup) && is_stuck(backup)) {
+            decision.status.observed_generation =
+                schedule.status.as_ref().and_then(|status| status.observed_generation);
+        }
         return finish(observed, decision, Phase::Waiting, ("False", reason), message.clone());
     }
     let note = restart_stuck(observed, &mut decision).or_else(|| start_if_due(observed, &times, &mut decision));
@@ -631,6 +636,9 @@ pub(super) mod tests {
         let mut changed = schedule(json!({"retries": 1}), json!({"observedGeneration": 1}));
         for (generation, expected) in [(1, None), (2, Some("s-1".to_owned()))] {
             changed.metadata.generation = Some(generation);
+            let observed = observed_at(&changed, "2026-11-28T04:39:00Z", vec![stuck.clone()]);
+            let blocked = next(&ObservedSchedule { blocker: Some(("RecorderOutdated", String::new())), ..observed });
+            changed.status = Some(blocked.status);
             let decision = decide_at(&changed, "2026-11-28T04:40:00Z", vec![stuck.clone()]);
             assert_eq!((created(&decision), decision.delete.first()), (expected.clone(), expected.as_ref()));
         }
