@@ -186,11 +186,8 @@ impl Member {
         };
         // The developer's environment variables, such as `ETCD_*` or proxy settings, must not affect the member.
         command.env_clear();
-        if self.flavour == Flavour::Quorate
-            && let Some(threads) = threads(&self.name)
-        {
-            command.env("GOMAXPROCS", threads);
-        }
+        let threads = forced_threads().or_else(|| threads(&self.name).filter(|_| self.flavour == Flavour::Quorate));
+        command.envs(threads.map(|threads| ("GOMAXPROCS", threads)));
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command
             .args(["--name", &self.name])
@@ -279,12 +276,14 @@ pub(crate) fn connect_options() -> ConnectOptions {
     ConnectOptions::new().with_connect_timeout(REQUEST_TIMEOUT).with_timeout(REQUEST_TIMEOUT)
 }
 
-/// Returns the number of threads for a member: `QUORATE_E2E_THREADS`, or else a number that depends on the names of the
-/// test and the member. Returns `None` outside of tests, so that benchmarks measure the default.
+/// Returns `QUORATE_E2E_THREADS`, which is the `GOMAXPROCS` of all members, also of etcd's.
+pub(crate) fn forced_threads() -> Option<String> {
+    std::env::var("QUORATE_E2E_THREADS").ok()
+}
+
+/// Returns a number of threads that depends on the names of the test and the member. Returns `None` outside of tests,
+/// so that benchmarks measure the default.
 fn threads(member: &str) -> Option<String> {
-    if let Ok(threads) = std::env::var("QUORATE_E2E_THREADS") {
-        return Some(threads);
-    }
     let thread = std::thread::current();
     thread.name().filter(|name| name.contains("::")).map(|test| threads_of(test, member).to_owned())
 }

@@ -35,6 +35,11 @@ impl Dialer {
         Dialer { endpoints, options: Arc::new(Mutex::new(options)) }
     }
 
+    /// Returns an independent copy whose calls have this timeout.
+    pub fn with_timeout(&self, timeout: Duration) -> Dialer {
+        Dialer::new(self.endpoints.clone(), self.options.lock().clone().with_timeout(timeout))
+    }
+
     /// Replaces the options for all later connections of this value and its clones.
     pub fn set_options(&self, options: ConnectOptions) {
         *self.options.lock() = options;

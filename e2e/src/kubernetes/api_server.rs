@@ -36,8 +36,8 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// Starts a kube-apiserver with these etcd endpoints (`host:port`) and additional flags. Its files are in the
-    /// subdirectory `name` of `dir`.
+    /// Starts a kube-apiserver with these etcd endpoints (`host:port` or URLs) and additional flags. Its files are in
+    /// the subdirectory `name` of `dir`.
     pub async fn start(endpoints: &[String], dir: &Path, name: &str, flags: &[&str]) -> Result<ApiServer, Error> {
         let dir = dir.join(name);
         std::fs::create_dir_all(&dir).map_err(Error::io(format!("creating {}", dir.display())))?;
@@ -48,7 +48,8 @@ impl ApiServer {
             .map_err(Error::io(format!("writing {}", tokens.display())))?;
 
         let secure_port = Port::reserve()?;
-        let servers = endpoints.iter().map(|endpoint| format!("http://{endpoint}")).collect::<Vec<_>>().join(",");
+        let url = |to: &String| if to.contains("://") { to.clone() } else { format!("http://{to}") };
+        let servers = endpoints.iter().map(url).collect::<Vec<_>>().join(",");
         let mut command = Command::new(tool("kube-apiserver")?);
         command
             .arg(format!("--etcd-servers={servers}"))

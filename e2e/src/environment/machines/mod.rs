@@ -114,8 +114,8 @@ impl Machines {
     /// Returns the command that starts a member. Flags that the caller adds override the earlier ones.
     pub fn command(&self, at: usize, binary: &Path) -> Command {
         let mut command = self.machines[at].sandbox.command(binary);
-        // Servers under test choose their own number of threads.
-        command.env_remove("GOMAXPROCS");
+        // By default, servers under test choose their own number of threads.
+        command.env_remove("GOMAXPROCS").envs(crate::member::forced_threads().map(|threads| ("GOMAXPROCS", threads)));
         let name = format!("m{at}");
         let [client, peer] =
             [client_address(at), SocketAddr::from((self.peer_address(at), PEER_PORT))].map(|at| format!("http://{at}"));
