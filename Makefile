@@ -25,7 +25,9 @@
 #                       TARGETS=x86_64 or TARGETS=aarch64 for one architecture
 #   make publish        uploads them: the images and charts to REGISTRY, all files to GitHub
 #   make bench          compares three-member Quorate and etcd clusters under etcd's load generator;
-#                       BENCH selects another benchmark
+#                       BENCH selects another benchmark; BENCH=all runs or resumes those of
+#                       docs/reference/benchmarks.md, and rewrites its figures and the README's;
+#                       BINARIES=DIRECTORY measures the binaries in it, and builds none
 
 NEED = dev/scripts/install-packages
 XTASK = cargo xtask
@@ -37,9 +39,15 @@ test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kube
 
 # One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store,
 # soak, capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale, backup-marks,
-# takeover, rolling-swap, large-swap and memory-limit.
+# takeover, rolling-swap, large-swap, memory-limit, tenants and all.
 BENCH ?= side-by-side
-POD_BENCHES = operator-% backup-% memory-limit
+COMMA = ,
+# The words of `all`'s arguments name the benchmarks that it runs.
+SUITE_ARGS = $(subst =, ,$(subst $(COMMA), ,$(ARGS))) $(if $(findstring --only,$(ARGS)),,kubernetes)
+SUITE_WORDS = $(if $(filter all,$(BENCH)),$(SUITE_ARGS))
+POD_BENCHES = $(filter operator-% backup-% memory-limit --extras,$(BENCH) $(SUITE_WORDS))
+CHANGED_SINCE = $(shell find Cargo.lock Cargo.toml libs proto server -type f -newer $(1) -print -quit)
+CURRENT_PROFILE = $(strip $(foreach file,$(wildcard bin/*.profdata),$(if $(call CHANGED_SINCE,$(file)),,$(file))))
 
 .PHONY: build pgo images run demo test test-all verify advisories fix compatibility docs pictures cargo
 .PHONY: fuzz chaos simulate simulate-raft mutants release publish bench
@@ -133,10 +141,12 @@ publish:
 	@dev/scripts/publish $(REGISTRY)
 
 # Benchmarks measure the binaries of a release.
-bench: export QUORATE_BIN = $(CURDIR)/bin
-bench: pgo
+bench: export QUORATE_BIN = $(abspath $(or $(BINARIES),bin))
+# Each training gives another binary, for which `all` would start over. So it keeps a profile of the current sources.
+bench: PROFILES ?= $(if $(filter all,$(BENCH)),$(if $(CURRENT_PROFILE),bin))
+bench: $(if $(BINARIES),,pgo)
 	@$(NEED) e2e-extra kubernetes
-	@$(XTASK) build etcdctl etcdutl quorate-backup quorate-operator kubectl-quorate
-	@$(XTASK) tools $(if $(filter $(POD_BENCHES),$(BENCH)),,etcd etcd-tools $(filter kubernetes,$(BENCH)))
-	@$(if $(filter $(POD_BENCHES),$(BENCH)),$(XTASK) images)
+	@$(if $(BINARIES),,$(XTASK) build etcdctl etcdutl quorate-backup quorate-operator kubectl-quorate)
+	@$(XTASK) tools $(if $(POD_BENCHES),,etcd etcd-tools $(filter kubernetes,$(BENCH) $(SUITE_WORDS)))
+	@$(if $(POD_BENCHES),$(XTASK) images)
 	@cargo run --release --package quorate-bench -- $(BENCH) $(ARGS)

@@ -1,8 +1,6 @@
 //! Measures backups, restores and migrations on the Kubernetes test cluster: how much a backup slows clients, how long
 //! each operation takes, and the recovery point (RPO).
 
-use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -16,12 +14,18 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::driver::clients::Clients;
-use crate::driver::fill::fill;
-use crate::report::publish::publish;
+use crate::driver::figures::{MIB, STEP_TIMEOUT};
+use crate::driver::{fill, space};
 use crate::report::statistics::percentile;
+use crate::report::table::{COUNT, QUORATE, TIMES, Table, lower};
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
-const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout of each step. It is the operator's default deadline of a backup.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Copies of the data on the disk, besides the backups: three members, a spooled snapshot, and one for compactions.
+const COPIES: usize = 5;
+/// Size of the etcd cluster that is migrated.
+const MIGRATED_MIB: usize = 400;
 /// Number of clients, and each client's interval between puts. Together they put about 500 values per second.
 const CLIENTS: usize = 8;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(14);
@@ -39,9 +43,6 @@ pub struct Arguments {
     /// Number of backups. Latency is measured before and during each one.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 async fn create_resource(site: &OperatorEnv, kind: &str, name: &str, spec: &Value) -> Result<(), Error> {
@@ -49,73 +50,83 @@ async fn create_resource(site: &OperatorEnv, kind: &str, name: &str, spec: &Valu
     site.kubernetes.apply(&object.to_string()).await.map(drop)
 }
 
-fn cluster(more: &Value) -> Value {
+/// Returns the spec of a cluster with room for `mib` MiB of values.
+fn cluster(mib: usize, more: &Value) -> Value {
+    let quota_gib = 2 * mib.div_ceil(1024) + 4;
+    let storage = json!({"size": format!("{}Gi", 2 * quota_gib), "reclaim": {"onDelete": "Delete"}});
     // On a busy machine, pods with a CPU request get CPU time before pods without one.
-    let mut spec = json!({"replicas": 3, "image": {"pullPolicy": "Never"}, "storage": {"size": "8Gi"},
-        "resources": {"requests": {"cpu": "100m"}}, "etcd": {"quotaBackendBytes": 6_i64 << 30}});
+    let mut spec = json!({"replicas": 3, "image": {"pullPolicy": "Never"}, "storage": storage,
+        "resources": {"requests": {"cpu": "100m"}}, "etcd": {"quotaBackendBytes": quota_gib << 30}});
     if let (Some(spec), Some(more)) = (spec.as_object_mut(), more.as_object()) {
         spec.extend(more.clone());
     }
     spec
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
+    let Arguments { mib, rounds } = *arguments;
+    space::check(&format!("--mib {mib}"), (mib * (COPIES + rounds)) as f64 / 1024.0)?;
     let mut site = OperatorEnv::with_images(1, &[&bucket::IMAGES[..], &[Image::UpstreamEtcd]].concat()).await?;
     site.kubernetes.apply(bucket::MANIFEST).await?;
-    create_resource(&site, "EtcdCluster", "sample", &cluster(&json!({}))).await?;
+    create_resource(&site, "EtcdCluster", "sample", &cluster(mib, &json!({}))).await?;
     site.wait_running("sample", 3).await?;
     let dial = site.dial("sample").await?;
-    let (full, mib) = (dial.clone(), arguments.mib);
-    let inside = site.netns_runtime()?;
-    inside.run(async move { fill(&full.connect(0).await?, mib).await }).await??;
+    load(&site, &dial, mib).await?;
 
-    let mut table = String::from("| | |\n|---|---:|\n");
-    let mut row = |what: &str, value: String| {
-        eprintln!("{what}: {value}");
-        let _ = writeln!(table, "| {what} | {value} |");
-    };
-    let (mut baseline, mut busy, mut seconds, mut peak) = (Vec::new(), Vec::new(), Vec::new(), 0);
-    for round in 0..arguments.rounds {
+    let mut table = Table::new(format!(
+        "{mib} MiB of {}-byte values, on a single-node Kubernetes test cluster with S3 in a pod. Eight clients send \
+         about 500 puts/s. The migrated etcd has {MIGRATED_MIB} MiB.",
+        fill::PAGE_VALUE_BYTES
+    ));
+    let inside = site.netns_runtime()?;
+    for round in 0..rounds {
         let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
         tokio::time::sleep(BASELINE_DURATION).await;
-        baseline.push(percentile(&clients.finish().await?.millis, 99));
+        let before_ms = percentile(&clients.finish().await?.millis, 99);
         let memory = PeakMemory::watch("quorate-backup\0take");
         let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
-        let name = format!("backup-{round}");
-        let elapsed = backup(&site, &name).await?;
-        busy.push(percentile(&clients.finish().await?.millis, 99));
-        seconds.push(elapsed);
-        peak = peak.max(memory.finish().await);
-        eprintln!(
-            "round {round}: p99 {:.1} ms without, {:.1} ms with a backup of {elapsed:.1} s",
-            baseline[round], busy[round]
-        );
+        let seconds = backup(&site, &format!("backup-{round}")).await?;
+        let during = clients.finish().await?;
+        let figures = [
+            (lower("from request to manifest", "s"), seconds),
+            (lower("put p99 meanwhile, compared with before", TIMES), percentile(&during.millis, 99) / before_ms),
+            (lower("puts that failed, after one retry", COUNT), during.failed as f64),
+            (lower("peak memory of `quorate-backup take`", "MiB"), memory.finish().await as f64 / MIB),
+        ];
+        table.record("backup", QUORATE, figures);
     }
-    let median = |values: &[f64]| percentile(values, 50);
-    row("a backup", format!("{:.1} s", median(&seconds)));
-    row("p99 of puts during a backup, compared with before", format!("{:.2} x", median(&busy) / median(&baseline)));
-    row("peak memory of `quorate-backup take`", format!("{:.0} MiB", peak as f64 / f64::from(1 << 20)));
-
     let rpo = recovery_point(&mut site, &dial).await?;
-    row("writes lost in a disaster, at some 500 puts a second", format!("{rpo:.1} s"));
+    table.record("recorder", QUORATE, [(lower("writes lost in a disaster (RPO)", "s"), rpo)]);
+    // As after a disaster. It also frees the disk for the restore.
+    delete_cluster(&site, "sample").await?;
 
     let started = Instant::now();
     let restore = json!({"bootstrap": {"restore": {"backupName": "backup-0"}}});
-    create_resource(&site, "EtcdCluster", "restored", &cluster(&restore)).await?;
+    create_resource(&site, "EtcdCluster", "restored", &cluster(mib, &restore)).await?;
     site.until_within("restored", "the data", WAIT_TIMEOUT, |status| {
         status["ready"] == "3/3" && status["phase"] == "Running"
     })
     .await?;
-    row("a restore into three members", format!("{:.1} s", started.elapsed().as_secs_f64()));
-    site.kubernetes.kubectl(&["delete", "etcdcluster", "restored", "sample"]).await?.success()?;
+    let seconds = started.elapsed().as_secs_f64();
+    table.record("restore", QUORATE, [(lower("from `kubectl apply` to three ready members", "s"), seconds)]);
+    delete_cluster(&site, "restored").await?;
 
     let (downtime, lag) = measure_migration(&mut site).await?;
-    row(
-        "time without writes while a cluster takes over from upstream's, after some 500 puts a second",
-        format!("{downtime:.1} s"),
-    );
-    row("revisions by which the mirror lagged before that", format!("{lag}"));
-    publish(&table, arguments.output.as_deref())
+    let figures = [(lower("write downtime at cutover", "s"), downtime), (lower("lag before it", "revisions"), lag)];
+    table.record("migration from etcd", QUORATE, figures);
+    Ok(vec![table])
+}
+
+async fn load(site: &OperatorEnv, dial: &Dialer, mib: usize) -> Result<(), Error> {
+    // Three members on one disk can stall for longer than a client's usual timeout.
+    let dial = dial.with_timeout(STEP_TIMEOUT);
+    let keys = (mib << 20) / fill::PAGE_VALUE_BYTES;
+    let filling = async move { fill::put_large(&dial.connect(0).await?, keys, fill::PAGE_VALUE_BYTES).await };
+    site.netns_runtime()?.run(filling).await?
+}
+
+async fn delete_cluster(site: &OperatorEnv, name: &str) -> Result<(), Error> {
+    site.kubernetes.kubectl(&["delete", "etcdcluster", name]).await?.success().map(drop)
 }
 
 /// Creates a backup and returns the seconds until it is complete.
@@ -155,7 +166,8 @@ async fn recovery_point(site: &mut OperatorEnv, dial: &Dialer) -> Result<f64, Er
     }
     clients.finish().await?;
     site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackupschedules/recorded"), None).await?;
-    Ok(max)
+    let nothing = || Error::Unexpected { what: "the recorder".into(), detail: "it has recorded nothing".into() };
+    Some(max).filter(|max| max.is_finite()).ok_or_else(nothing)
 }
 
 fn parse_timestamp(text: &str) -> Option<time::OffsetDateTime> {
@@ -173,24 +185,24 @@ async fn get(url: &str) -> Result<Value, Error> {
 
 /// Migrates an etcd cluster to Quorate. Returns the write downtime of the cutover in seconds, and the mirror's lag in
 /// revisions just before it.
-async fn measure_migration(site: &mut OperatorEnv) -> Result<(f64, Value), Error> {
+async fn measure_migration(site: &mut OperatorEnv) -> Result<(f64, f64), Error> {
     let image = Image::UpstreamEtcd.name();
     let (repository, tag) = image.rsplit_once(':').unwrap_or((&image, "latest"));
     let upstream = json!({"image": {"repository": repository, "tag": tag, "pullPolicy": "Never"}});
-    create_resource(site, "EtcdCluster", "old", &cluster(&upstream)).await?;
+    create_resource(site, "EtcdCluster", "old", &cluster(MIGRATED_MIB, &upstream)).await?;
     site.wait_running("old", 3).await?;
     let old = site.dial("old").await?;
-    let full = old.clone();
+    load(site, &old, MIGRATED_MIB).await?;
     let inside = site.netns_runtime()?;
-    inside.run(async move { fill(&full.connect(0).await?, 400).await }).await??;
     let clients = Clients::start(&inside, &old, CLIENTS, REQUEST_INTERVAL);
     let migrate = json!({"endpoints": ["https://old-client.default.svc:2379"], "tlsSecret": "old-client-tls"});
-    create_resource(site, "EtcdCluster", "new", &cluster(&json!({"bootstrap": {"migrate": migrate}}))).await?;
+    create_resource(site, "EtcdCluster", "new", &cluster(MIGRATED_MIB, &json!({"bootstrap": {"migrate": migrate}})))
+        .await?;
     let follows = |status: &Value| status["ready"] == "3/3" && status["migration"]["phase"] == "Following";
     site.until_within("new", "the mirror", WAIT_TIMEOUT, follows).await?;
     // If the mirror can't keep up with the writes, its lag grows during this time.
     tokio::time::sleep(BASELINE_DURATION).await;
-    let lag = site.cluster("new").await?["status"]["migration"]["lag"].take();
+    let lag = site.cluster("new").await?["status"]["migration"]["lag"].as_f64().unwrap_or(f64::NAN);
     clients.finish().await?;
     let stopped = Instant::now();
     site.patch_spec("new", json!({"cutOver": true})).await?;

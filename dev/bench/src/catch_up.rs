@@ -1,8 +1,6 @@
 //! Measures how long a new member takes to catch up while the cluster serves writes, and how much this slows the
 //! writes.
 
-use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -14,10 +12,10 @@ use quorate_e2e::member::Member;
 use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 
-use crate::driver::figures::{QUOTA, STEP_TIMEOUT};
+use crate::driver::figures::{MIB, QUOTA, STEP_TIMEOUT};
 use crate::driver::open_loop::at_fixed_rate;
-use crate::report::publish::publish;
-use crate::report::statistics::{median, percentile};
+use crate::report::statistics::percentile;
+use crate::report::table::{FLAVOURS, Metric, Table, column, higher, lower};
 
 /// Duration of the unmeasured warm-up, during which the disk flushes the previous round's writes.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
@@ -38,56 +36,50 @@ pub struct Arguments {
     /// Number of rounds. The table shows medians.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-/// Measurements of one server, with one value per round.
-#[derive(Default)]
-pub struct Samples {
-    pub seconds: Vec<f64>,
-    pub before_ms: Vec<f64>,
-    pub during_ms: Vec<f64>,
-    pub rate: Vec<f64>,
-    pub growth_mib: Vec<f64>,
+/// The figures of one catch-up.
+#[derive(Clone, Copy)]
+pub struct Sample {
+    seconds: f64,
+    pub before_ms: f64,
+    pub during_ms: f64,
+    rate: f64,
+    growth_mib: f64,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+impl Sample {
+    pub fn figures(self) -> [(Metric<'static>, f64); 5] {
+        let Sample { seconds, before_ms, during_ms, rate, growth_mib } = self;
+        [
+            (lower("duration", "s"), seconds),
+            (lower("put p99 before", "ms"), before_ms),
+            (lower("put p99 meanwhile", "ms"), during_ms),
+            (higher("completed puts meanwhile", "/s"), rate),
+            (lower("growth of the leader's memory", "MiB"), growth_mib),
+        ]
+    }
+}
+
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut clusters = Vec::new();
-    for flavour in [Flavour::Upstream, Flavour::Quorate] {
+    for flavour in FLAVOURS {
         let cluster = Cluster::builder(flavour, 3).flag(QUOTA).start().await?;
         crate::driver::fill::fill(&cluster.client().await?, arguments.mib).await?;
         eprintln!("{flavour}: filled");
-        clusters.push((flavour, cluster, Samples::default()));
+        clusters.push((flavour, cluster));
     }
-    for round in 0..arguments.rounds {
-        let mut order = [0, 1];
-        order.rotate_left(round % 2);
-        for at in order {
-            let (flavour, cluster, samples) = &mut clusters[at];
-            add_learner(*flavour, cluster, &format!("new{round}"), QUOTA, arguments.rate, samples).await?;
+    let Arguments { mib, rate, rounds } = *arguments;
+    let mut table =
+        Table::new(format!("A learner joins three members that hold {mib} MiB of 4 KiB values, under {rate} puts/s."));
+    for round in 0..rounds {
+        for (flavour, cluster) in &mut clusters {
+            let sample = add_learner(*flavour, cluster, &format!("new{round}"), QUOTA, rate).await?;
+            table.record("", column(*flavour), sample.figures());
         }
+        clusters.reverse();
     }
-    let mut table = format!(
-        "A learner joins three members with {} MiB of values of 4 KiB under {} puts/s; medians of {}.\n\n\
-         | server | caught up s | put p99 before ms | put p99 meanwhile ms | puts/s meanwhile | leader's memory grew by MiB |\n\
-         |---|---:|---:|---:|---:|---:|\n",
-        arguments.mib, arguments.rate, arguments.rounds
-    );
-    for (flavour, _, samples) in clusters {
-        let Samples { seconds, before_ms, during_ms, rate, growth_mib } = samples;
-        let _ = writeln!(
-            table,
-            "| {flavour} | {:.2} | {:.1} | {:.1} | {:.0} | {:.0} |",
-            median(seconds),
-            median(before_ms),
-            median(during_ms),
-            median(rate),
-            median(growth_mib)
-        );
-    }
-    publish(&table, arguments.output.as_deref())
+    Ok(vec![table])
 }
 
 /// Measures one catch-up, then removes the learner and its data.
@@ -97,8 +89,7 @@ pub async fn add_learner(
     name: &str,
     quota_flag: &str,
     rate: u32,
-    samples: &mut Samples,
-) -> Result<(), Error> {
+) -> Result<Sample, Error> {
     let leader = cluster.leader().await?;
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
@@ -145,17 +136,12 @@ pub async fn add_learner(
     let (seconds, meanwhile) = at_fixed_rate(rate, caught_up, write).await;
     let seconds = seconds?;
     let (before_ms, during_ms) = (percentile(&before.millis, 99), percentile(&meanwhile.millis, 99));
-    let growth_mib = (rss_peak - rss_before) as f64 / f64::from(1 << 20);
-    eprintln!("{flavour}: {seconds:.1} s, p99 {before_ms:.1} -> {during_ms:.1} ms, memory {growth_mib:+.0} MiB");
-    samples.seconds.push(seconds);
-    samples.before_ms.push(before_ms);
-    samples.during_ms.push(during_ms);
-    samples.rate.push(meanwhile.per_second());
-    samples.growth_mib.push(growth_mib);
+    let growth_mib = (rss_peak - rss_before) as f64 / MIB;
     let id = added.member().map(|member| member.id()).unwrap_or_default();
     client.member_remove(id).await.map_err(Error::client("member remove"))?;
     member.kill()?;
-    std::fs::remove_dir_all(member.data_dir()).map_err(Error::io("removing the learner's data directory"))
+    std::fs::remove_dir_all(member.data_dir()).map_err(Error::io("removing the learner's data directory"))?;
+    Ok(Sample { seconds, before_ms, during_ms, rate: meanwhile.per_second(), growth_mib })
 }
 
 async fn revision(client: &mut Client) -> Result<i64, Error> {

@@ -4,7 +4,6 @@
 //! members try a put every few milliseconds. After SIGKILL, downtime is the time to the first successful put. For a
 //! graceful shutdown, it is the longest gap between successful puts.
 
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -16,8 +15,7 @@ use quorate_e2e::Error;
 use quorate_e2e::cluster::Cluster;
 
 use crate::driver::servers;
-use crate::report::publish::publish;
-use crate::report::statistics::{median, percentile};
+use crate::report::table::{Table, lower};
 
 /// Interval between puts.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
@@ -33,9 +31,6 @@ pub struct Arguments {
     /// Directory with the `etcd` of another Quorate build, to compare with.
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,41 +39,34 @@ enum Shutdown {
     Stopped,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let timings: [(&str, &[&str]); 2] = [
-        ("heartbeat 100 ms, election 1000 ms (the defaults)", &[]),
-        ("heartbeat 100 ms, election 500 ms", &["--heartbeat-interval=100", "--election-timeout=500"]),
-    ];
-    let mut table = String::from(
-        "| leader | timing | server | first write p50 ms | p99 ms | most ms |\n|---|---|---|---:|---:|---:|\n",
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
+    let timings: [(u32, &[&str]); 2] = [(1000, &[]), (500, &["--heartbeat-interval=100", "--election-timeout=500"])];
+    let mut table = Table::new(
+        "Three members, with a heartbeat interval of 100 ms. The default election timeout is 1000 ms. For `kill -9`, \
+         the time from the signal to the first successful write on another member. For SIGTERM, the longest gap \
+         between successful writes.",
     );
-    for (timing, flags) in timings {
+    for (election_timeout_ms, flags) in timings {
         let mut clusters = Vec::new();
         for (name, flavour, binary) in servers::list(arguments.baseline.as_deref())? {
             let builder = flags.iter().fold(Cluster::builder(flavour, 3), |builder, flag| builder.flag(*flag));
             let mut cluster = builder.prepare()?;
             (0..3).for_each(|at| cluster.member(at).set_binary(&binary));
             cluster.launch_all().await?;
-            clusters.push((if name == servers::BASELINE { name.to_owned() } else { flavour.to_string() }, cluster));
+            clusters.push((name, cluster));
         }
-        for (shutdown, what) in [(Shutdown::Killed, "kill -9"), (Shutdown::Stopped, "SIGTERM")] {
-            let mut samples = vec![Vec::new(); clusters.len()];
+        for (shutdown, what) in [(Shutdown::Killed, "`kill -9`"), (Shutdown::Stopped, "SIGTERM")] {
+            let group = format!("{what}, election timeout {election_timeout_ms} ms");
             for round in 0..arguments.kills {
                 for turn in 0..clusters.len() {
                     let at = (round + turn) % clusters.len();
                     let millis = stop_leader(&mut clusters[at].1, shutdown).await?.as_secs_f64() * 1000.0;
-                    samples[at].push(millis);
+                    table.record(&group, clusters[at].0, [(lower("write downtime", "ms"), millis)]);
                 }
-            }
-            for ((name, _), millis) in clusters.iter().zip(samples) {
-                let (p99, max) = (percentile(&millis, 99), percentile(&millis, 100));
-                let p50 = median(millis);
-                let _ = writeln!(table, "| {what} | {timing} | {name} | {p50:.0} | {p99:.0} | {max:.0} |");
-                eprintln!("{what}, {timing}: {name}: p50 {p50:.0} ms, p99 {p99:.0} ms");
             }
         }
     }
-    publish(&table, arguments.output.as_deref())
+    Ok(vec![table])
 }
 
 /// Kills or stops the leader and returns how long no write succeeded. Restarts the member before it returns.

@@ -14,9 +14,8 @@ use quorate_e2e::cluster::Cluster;
 use crate::driver::figures::{self, QUOTA};
 use crate::driver::fill;
 use crate::driver::pair::ClusterPair;
-use crate::report::plot::{self, Panel};
-use crate::report::publish::{publish, write};
-use crate::report::rows::{FLAVOURS, Row};
+use crate::report::plot::{self, Panel, Plot};
+use crate::report::table::{FLAVOURS, Row, Table, column, lower};
 
 /// Smallest number of keys.
 const MIN_KEYS: u64 = 10_000;
@@ -27,17 +26,10 @@ const CHANGES: usize = 10_000;
 const KEYS_PER_LEASE: u64 = 10;
 const LEASE_SECONDS: i64 = 6 * 3600;
 
-const LEGEND: &str = "One member of each server; the keys have 64 bytes, and their values 256 bytes.
-
-- a start: from the start of the process until the member is healthy
-- a snapshot: `etcdctl snapshot save`
-- a compaction: removes one old version of 10,000 keys
-- lease checks: CPU time per second while no client calls and there is a lease for every ten keys
-- a watch: receives the last 10,000 changes
-- a count: counts all keys
-- memory per key: resident memory after filling, divided by the number of keys
-- memory at rest: resident memory at the end, with the leases
-";
+const CAPTION: &str = "One member, 64-byte keys, 256-byte values. A start lasts until the member is healthy. A \
+    snapshot is `etcdctl snapshot save`. A compaction removes one old version of 10,000 keys, and a watch replays as \
+    many events. Lease checks are the idle CPU time with a lease per ten keys. Memory is resident: per key after \
+    loading, and at rest after a restart, with the leases.";
 
 /// Fills one member of each server with 10,000 keys and more, and shows in a table and a plot which costs grow.
 #[derive(Args)]
@@ -48,26 +40,22 @@ pub struct Arguments {
     /// Number of times that each call is measured. Table and plot show medians.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
     /// File for the plot, as SVG.
     #[arg(long, default_value = "bin/growth.svg")]
     plot: PathBuf,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut panels = Vec::new();
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
+    let (mut table, mut panels) = (Table::new(CAPTION), Vec::new());
     for keys in key_counts(arguments.keys) {
         eprintln!("{keys} keys:");
         for row in measure_size(keys, arguments.rounds).await? {
             add_points(&mut panels, keys, &row);
+            table.add(Row { group: row.what, what: format!("{} keys", plot::short(keys as f64)), ..row });
         }
     }
-    publish(&table(&panels, arguments.rounds), arguments.output.as_deref())?;
-    write(&arguments.plot, &plot::svg("keys", &panels))?;
-    println!("The plot is in {}.", arguments.plot.display());
-    Ok(())
+    table.plot = Some(Plot { file: arguments.plot.clone(), across: "keys".into(), panels });
+    Ok(vec![table])
 }
 
 /// Returns the numbers of keys that are measured.
@@ -79,29 +67,34 @@ fn key_counts(max: u64) -> impl Iterator<Item = u64> {
 fn add_points(panels: &mut Vec<Panel>, keys: u64, row: &Row) {
     let known = panels.iter().position(|panel| panel.title == row.what);
     let at = known.unwrap_or_else(|| {
-        panels.push(Panel { title: row.what, unit: row.unit, curves: [Vec::new(), Vec::new()] });
+        panels.push(Panel { title: row.what.clone(), unit: row.unit.clone(), curves: [Vec::new(), Vec::new()] });
         panels.len() - 1
     });
-    for (curve, median) in panels[at].curves.iter_mut().zip(row.medians()) {
-        curve.push((keys as f64, median));
+    for (curve, flavour) in panels[at].curves.iter_mut().zip(FLAVOURS) {
+        curve.push((keys as f64, row.median(column(flavour))));
     }
 }
 
 async fn measure_size(keys: u64, rounds: usize) -> Result<Vec<Row>, Error> {
     let mut pair = ClusterPair::start(1, QUOTA, rounds).await?;
-    pair.once("filling", "s", async |cluster| fill_with(cluster, keys).await).await?;
+    pair.once(lower("filling", "s"), async |cluster| fill_with(cluster, keys).await).await?;
     let memory = pair
-        .once("memory per key", "bytes", async |cluster| Ok(figures::costs(cluster)?.rss_bytes as f64 / keys as f64))
+        .once(lower("memory per key", "bytes"), async |cluster| {
+            Ok(figures::costs(cluster)?.rss_bytes as f64 / keys as f64)
+        })
         .await?;
-    let count = pair.rounds("a count", "ms", async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?)).await?;
-    let watch = pair.rounds("a watch", "ms", async |cluster| watch(cluster, keys).await).await?;
-    let compaction = pair.rounds("a compaction", "ms", async |cluster| compaction(cluster, keys).await).await?;
-    let snapshot =
-        pair.rounds("a snapshot", "ms", async |cluster| Ok(1000.0 * figures::save_snapshot(cluster).await?)).await?;
-    let start = pair.rounds("a start", "ms", async |cluster| Ok(1000.0 * figures::restart(cluster).await?)).await?;
-    pair.once("granting leases", "s", async |cluster| grant(cluster, keys / KEYS_PER_LEASE).await).await?;
-    let checks = pair.once("lease checks", "ms/s", async |cluster| figures::idle_cpu(cluster).await).await?;
-    let resting = pair.once("memory at rest", "MiB", async |cluster| figures::resident_mib(cluster)).await?;
+    let count =
+        pair.rounds(lower("a count", "ms"), async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?)).await?;
+    let watch = pair.rounds(lower("a watch", "ms"), async |cluster| watch(cluster, keys).await).await?;
+    let compaction = pair.rounds(lower("a compaction", "ms"), async |cluster| compaction(cluster, keys).await).await?;
+    let snapshot = pair
+        .rounds(lower("a snapshot", "ms"), async |cluster| Ok(1000.0 * figures::save_snapshot(cluster).await?))
+        .await?;
+    let start =
+        pair.rounds(lower("a start", "ms"), async |cluster| Ok(1000.0 * figures::restart(cluster).await?)).await?;
+    pair.once(lower("granting leases", "s"), async |cluster| grant(cluster, keys / KEYS_PER_LEASE).await).await?;
+    let checks = pair.once(lower("lease checks", "ms/s"), async |cluster| figures::idle_cpu(cluster).await).await?;
+    let resting = pair.once(lower("memory at rest", "MiB"), async |cluster| figures::resident_mib(cluster)).await?;
     Ok(vec![start, snapshot, compaction, checks, watch, count, memory, resting])
 }
 
@@ -168,40 +161,21 @@ async fn grant(cluster: &mut Cluster, leases: u64) -> Result<f64, Error> {
     Ok(start.elapsed().as_secs_f64())
 }
 
-/// Formats a line for each figure and server, with a column for each number of keys.
-fn table(panels: &[Panel], rounds: usize) -> String {
-    let keys = || panels.iter().take(1).flat_map(|panel| &panel.curves[0]).map(|(keys, _)| plot::short(*keys));
-    let mut text = format!("{LEGEND}\nMedians of {rounds}.\n\n| what | unit | server |");
-    text.extend(keys().map(|keys| format!(" {keys} keys |")));
-    text += "\n|---|---|---|";
-    text.extend(keys().map(|_| "---:|"));
-    for Panel { title, unit, curves } in panels {
-        for (flavour, curve) in FLAVOURS.into_iter().zip(curves) {
-            text += &format!("\n| {title} | {unit} | {flavour} |");
-            text.extend(curve.iter().map(|(_, value)| format!(" {value:.1} |")));
-        }
-    }
-    text + "\n"
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn table_has_column_per_key_count() {
+    fn curves_have_point_per_key_count() {
         let mut panels = Vec::new();
-        for keys in key_counts(1_000_000) {
-            let row = Row { upstream: vec![keys as f64 / 1e4], quorate: vec![2.0], ..Row::new("a start", "ms") };
+        for keys in key_counts(100_000) {
+            let mut row = Row::new(lower("a start", "ms"));
+            row.extend(column(FLAVOURS[0]), [keys as f64 / 1e4]);
+            row.extend(column(FLAVOURS[1]), [1.0, 2.0, 9.0]);
             add_points(&mut panels, keys, &row);
         }
-        let table = table(&panels, 1);
-        let (_, lines) = table.split_once("| what").unwrap();
-        assert_eq!(
-            lines,
-            " | unit | server | 10k keys | 100k keys | 1M keys |\n|---|---|---|---:|---:|---:|\n\
-             | a start | ms | upstream | 1.0 | 10.0 | 100.0 |\n| a start | ms | quorate | 2.0 | 2.0 | 2.0 |\n"
-        );
+        assert_eq!(panels.len(), 1);
+        assert_eq!(panels[0].curves, [[(1e4, 1.0), (1e5, 10.0)], [(1e4, 2.0), (1e5, 2.0)]]);
     }
 
     #[test]

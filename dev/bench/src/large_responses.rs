@@ -3,8 +3,6 @@
 //! A separate thread receives and discards the large response, so that the puts wait only for the server.
 
 use std::convert::Infallible;
-use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -17,14 +15,14 @@ use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use quorate_e2e::Error;
-use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 
 use crate::driver::figures::compact;
 use crate::driver::fill::{fill, put_small};
 use crate::driver::raw::{self, field};
-use crate::report::publish::publish;
-use crate::report::statistics::{median, percentile};
+use crate::report::markdown::thousands;
+use crate::report::statistics::percentile;
+use crate::report::table::{FLAVOURS, Table, column, lower};
 
 /// Quota above the default of 2 GiB, so that all data fits.
 const QUOTA: &str = "--quota-backend-bytes=8589934592";
@@ -46,9 +44,6 @@ pub struct Arguments {
     /// Measures only this kind of response.
     #[arg(long)]
     only: Option<Background>,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -78,35 +73,33 @@ impl Background {
     }
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut clusters = Vec::new();
-    for flavour in [Flavour::Upstream, Flavour::Quorate] {
+    for flavour in FLAVOURS {
         let cluster = Cluster::builder(flavour, 1).flag(QUOTA).start().await?;
         fill(&cluster.client().await?, arguments.mib).await?;
         clusters.push((flavour, cluster));
     }
-    let mut table = String::from("| meanwhile | server | p99 ms | longest put ms |\n|---|---|---:|---:|\n");
+    let mut table = Table::new(format!(
+        "One member. One client puts while another fetches a response of {} MiB, or while {} keys are compacted.",
+        arguments.mib,
+        thousands(arguments.keys as u64)
+    ));
     for background in Background::value_variants().iter().copied() {
         if arguments.only.is_some_and(|only| only != background) {
             continue;
         }
-        let mut rounds = [Vec::new(), Vec::new()];
-        for round in 0..arguments.rounds {
-            let mut order = [0, 1];
-            order.rotate_left(round % 2);
-            for at in order {
-                rounds[at].push(time_puts(&clusters[at].1, background, arguments).await?);
+        for _ in 0..arguments.rounds {
+            for (flavour, cluster) in &clusters {
+                let millis = time_puts(cluster, background, arguments).await?;
+                let figures = [("put p99", 99), ("longest put", 100)];
+                let figures = figures.map(|(what, percent)| (lower(what, "ms"), percentile(&millis, percent)));
+                table.record(background.label(), column(*flavour), figures);
             }
-        }
-        for ((flavour, _), rounds) in clusters.iter().zip(rounds) {
-            let [p99, longest] =
-                [99, 100].map(|percent| rounds.iter().map(|puts| percentile(puts, percent)).collect::<Vec<_>>());
-            eprintln!("{}, {flavour}: {longest:.1?} ms", background.label());
-            let _ =
-                writeln!(table, "| {} | {flavour} | {:.2} | {:.1} |", background.label(), median(p99), median(longest));
+            clusters.reverse();
         }
     }
-    publish(&table, arguments.output.as_deref())
+    Ok(vec![table])
 }
 
 /// Returns the durations of all puts in milliseconds.

@@ -4,7 +4,6 @@
 //! Both clusters run at the same time. Each measurement is taken from one cluster and then from the other, and the
 //! order alternates.
 
-use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
@@ -16,8 +15,8 @@ use quorate_e2e::cluster::Cluster;
 
 use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT, ensure_eq, get};
 use crate::driver::pair::ClusterPair;
-use crate::report::publish::publish;
-use crate::report::rows::table;
+use crate::report::markdown::thousands;
+use crate::report::table::{Table, lower};
 
 /// Number of keys on a page, as kube-apiserver requests them.
 const PAGE: i64 = 500;
@@ -31,34 +30,35 @@ pub struct Arguments {
     /// Number of times that each call is measured. The table shows medians.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut pair = ClusterPair::start(3, QUOTA, arguments.rounds).await?;
     let keys = arguments.keys;
-    let rows = [
-        pair.once("filling it", "s", async |cluster| fill(cluster, keys).await).await?,
-        pair.once("memory of the largest member, filled", "MiB", async |cluster| figures::resident_mib(cluster))
+    let rows = vec![
+        pair.once(lower("loading the keys", "s"), async |cluster| fill(cluster, keys).await).await?,
+        pair.once(lower("memory of the largest member, after loading", "MiB"), async |cluster| {
+            figures::resident_mib(cluster)
+        })
+        .await?,
+        pair.once(lower("data directory of a member", "MiB"), async |cluster| figures::data_dir_mib(cluster)).await?,
+        pair.rounds(
+            lower("counting all keys", "ms"),
+            async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?),
+        )
+        .await?,
+        pair.rounds(lower("a page of 500 keys", "ms"), async |cluster| Ok(1000.0 * page(cluster, keys).await?)).await?,
+        pair.rounds(lower("all keys in one response", "s"), async |cluster| read_all(cluster, keys).await).await?,
+        pair.once(lower("memory of the largest member, after that response", "MiB"), async |cluster| {
+            figures::resident_mib(cluster)
+        })
+        .await?,
+        pair.rounds(lower("snapshot save", "s"), async |cluster| figures::save_snapshot(cluster).await).await?,
+        pair.rounds(lower("restart of all three to healthy", "s"), async |cluster| figures::restart(cluster).await)
             .await?,
-        pair.once("data directory of a member", "MiB", async |cluster| figures::data_dir_mib(cluster)).await?,
-        pair.rounds("counting all keys", "ms", async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?))
-            .await?,
-        pair.rounds("a page of 500 keys", "ms", async |cluster| Ok(1000.0 * page(cluster, keys).await?)).await?,
-        pair.rounds("all keys in one reply", "s", async |cluster| read_all(cluster, keys).await).await?,
-        pair.once("memory of the largest member, after that", "MiB", async |cluster| figures::resident_mib(cluster))
-            .await?,
-        pair.rounds("snapshot save", "s", async |cluster| figures::save_snapshot(cluster).await).await?,
-        pair.rounds("restart of all three to healthy", "s", async |cluster| figures::restart(cluster).await).await?,
     ];
-    let rounds = arguments.rounds;
-    let table = format!(
-        "Three members on one machine, {keys} keys of 64 bytes with values of 256 bytes; medians of {rounds}.\n\n{}",
-        table(&rows)
-    );
-    publish(&table, arguments.output.as_deref())
+    let caption = format!("Three members, {} keys of 64 bytes with values of 256 bytes.", thousands(keys));
+    Ok(vec![Table { rows, ..Table::new(caption) }])
 }
 
 async fn fill(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {

@@ -1,6 +1,5 @@
 //! Measures many leases on three etcd members and three Quorate members.
 
-use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
@@ -13,13 +12,14 @@ use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT, ensure_eq};
 use crate::driver::fill;
 use crate::driver::pair::ClusterPair;
 use crate::driver::workload::Summary;
-use crate::report::publish::publish;
-use crate::report::rows::table;
+use crate::report::markdown::thousands;
+use crate::report::table::{Table, higher, lower};
 
 /// Lease TTL, long enough to outlast the benchmark.
 const TTL_SECONDS: i64 = 6 * 3600;
-/// Number of renewals in a run.
-const RENEWALS: u32 = 100_000;
+/// A run has a renewal per lease, within these bounds. With fewer, the load generator reports no percentiles.
+const MIN_RENEWALS: u32 = 1000;
+const MAX_RENEWALS: u32 = 100_000;
 
 /// Grants leases in etcd and Quorate, and prints what they cost.
 #[derive(Args)]
@@ -30,31 +30,33 @@ pub struct Arguments {
     /// Number of times that calls and restarts are measured. The table shows medians.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut pair = ClusterPair::start(3, QUOTA, arguments.rounds).await?;
-    let (leases, rounds) = (arguments.leases, arguments.rounds);
-    let rows = [
-        pair.once("granting the leases and putting their keys", "s", async |cluster| grant(cluster, leases).await)
+    let leases = arguments.leases;
+    let rows = vec![
+        pair.once(lower("granting the leases and putting their keys", "s"), async |cluster| {
+            grant(cluster, leases).await
+        })
+        .await?,
+        pair.once(lower("memory of the largest member", "MiB"), async |cluster| figures::resident_mib(cluster)).await?,
+        pair.once(lower("CPU time of all members at rest", "ms/s"), async |cluster| figures::idle_cpu(cluster).await)
             .await?,
-        pair.once("memory of the largest member", "MiB", async |cluster| figures::resident_mib(cluster)).await?,
-        pair.once("CPU time of all members at rest", "ms/s", async |cluster| figures::idle_cpu(cluster).await).await?,
-        pair.rounds("listing all leases", "ms", async |cluster| list(cluster, leases).await).await?,
-        pair.rounds("renewals by 1,000 clients", "/s", async |cluster| Ok(renew(cluster).await?.0)).await?,
-        pair.rounds("CPU time of 1,000 renewals", "ms", async |cluster| Ok(renew(cluster).await?.1)).await?,
-        pair.rounds("restart of all three to healthy", "s", async |cluster| figures::restart(cluster).await).await?,
-        pair.once("revoking the leases", "s", async |cluster| revoke(cluster, leases).await).await?,
+        pair.rounds(lower("listing all leases", "ms"), async |cluster| list(cluster, leases).await).await?,
+        pair.rounds(higher("renewals by 1,000 clients", "/s"), async |cluster| Ok(renew(cluster, leases).await?.0))
+            .await?,
+        pair.rounds(lower("CPU time of 1,000 renewals", "ms"), async |cluster| Ok(renew(cluster, leases).await?.1))
+            .await?,
+        pair.rounds(lower("restart of all three to healthy", "s"), async |cluster| figures::restart(cluster).await)
+            .await?,
+        pair.once(lower("revoking the leases", "s"), async |cluster| revoke(cluster, leases).await).await?,
     ];
-    let table = format!(
-        "Three members on one machine, {leases} leases with a key each; medians of {rounds}. A renewal is a call of \
-         its own, on a connection that 10 clients share.\n\n{}",
-        table(&rows)
+    let caption = format!(
+        "Three members, {} leases with one key each. Each renewal is a separate RPC, with 10 clients per connection.",
+        thousands(leases.into())
     );
-    publish(&table, arguments.output.as_deref())
+    Ok(vec![Table { rows, ..Table::new(caption) }])
 }
 
 async fn grant(cluster: &mut Cluster, leases: u32) -> Result<f64, Error> {
@@ -97,19 +99,20 @@ async fn list(cluster: &mut Cluster, leases: u32) -> Result<f64, Error> {
 
 /// Renews leases with etcd's load generator. Returns the renewals per second, and the members' CPU time in
 /// milliseconds for 1,000 renewals.
-async fn renew(cluster: &mut Cluster) -> Result<(f64, f64), Error> {
+async fn renew(cluster: &mut Cluster, leases: u32) -> Result<(f64, f64), Error> {
+    let renewals = leases.clamp(MIN_RENEWALS, MAX_RENEWALS);
     let arguments = [
         &format!("--endpoints={}", cluster.endpoints().join(",")),
         "--target-leader",
         "--conns=100",
         "--clients=1000",
         "lease-keepalive",
-        &format!("--total={RENEWALS}"),
+        &format!("--total={renewals}"),
     ];
     let before = figures::costs(cluster)?;
     let report = Ctl::new(tool("benchmark")?).timeout(STEP_TIMEOUT).run(&arguments).await?.success()?;
     let used = figures::costs(cluster)?.cpu_seconds - before.cpu_seconds;
     let what = "the report of the load generator".to_owned();
     let summary = Summary::parse(&report).ok_or(Error::Unexpected { what, detail: report })?;
-    Ok((summary.requests_per_second, 1e6 * used / f64::from(RENEWALS)))
+    Ok((summary.requests_per_second, 1e6 * used / f64::from(renewals)))
 }

@@ -1,6 +1,7 @@
 //! Internal tool that runs the measurements of docs/reference/benchmarks.md: `make bench BENCH=NAME`.
 //!
 //! [`driver`] starts clusters and puts load on them, [`report`] prints the results, and [`Bench`] lists the benchmarks.
+//! [`suite`] runs all of them, and generates the page.
 
 mod amount;
 mod backup_marks;
@@ -23,10 +24,12 @@ mod report;
 mod restore;
 mod side_by_side;
 mod soak;
+mod suite;
 mod surface_marks;
 mod takeover;
 mod tenants;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -34,7 +37,10 @@ use clap::{Parser, Subcommand};
 use quorate_e2e::Error;
 use tokio::runtime::Builder;
 
+use crate::driver::interrupts::Interrupts;
 use crate::driver::workload::{FAN_OUT, PUTS_AND_RANGES};
+use crate::report::publish::{publish, write};
+use crate::report::table::Table;
 
 #[derive(Parser)]
 #[command(
@@ -43,10 +49,25 @@ use crate::driver::workload::{FAN_OUT, PUTS_AND_RANGES};
 )]
 struct Command {
     #[command(subcommand)]
-    bench: Bench,
+    task: Task,
     /// Minutes after which an unfinished measurement fails.
     #[arg(long, global = true, default_value_t = 180, value_parser = crate::amount::count::<u32>)]
     at_most: u32,
+    /// Also writes the tables to this file.
+    #[arg(long, global = true)]
+    output: Option<PathBuf>,
+    /// Writes the samples to this file, and prints and plots nothing. `all` reads it.
+    #[arg(long, global = true, hide = true)]
+    json: Option<PathBuf>,
+}
+
+#[derive(Subcommand)]
+enum Task {
+    All(suite::Arguments),
+    #[command(hide = true)]
+    FloorMember(low_rate::floor::Arguments),
+    #[command(flatten)]
+    Bench(Bench),
 }
 
 #[derive(Subcommand)]
@@ -58,8 +79,6 @@ enum Bench {
     Failover(failover::Arguments),
     /// Puts a key that 10,000 watchers on 200 streams watch, and prints when the events arrive and what they cost.
     FanOut(side_by_side::Arguments),
-    #[command(hide = true)]
-    FloorMember(low_rate::floor::Arguments),
     Growth(growth::Arguments),
     Hardship(hardship::Arguments),
     Kubernetes(kubernetes::Arguments),
@@ -82,12 +101,7 @@ enum Bench {
 }
 
 fn main() -> ExitCode {
-    let Command { bench, at_most } = Command::parse();
-    let measured = match bench.runtime().build() {
-        Ok(runtime) => runtime.block_on(bench.run_with_timeout(at_most)),
-        Err(error) => Err(Error::io("starting a runtime")(error)),
-    };
-    match measured {
+    match Command::parse().run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("quorate-bench: {}", error.with_causes());
@@ -96,54 +110,54 @@ fn main() -> ExitCode {
     }
 }
 
-impl Bench {
+impl Command {
+    fn run(self) -> Result<(), Error> {
+        let Command { task, at_most, output, json } = self;
+        let runtime = task.runtime().enable_all().build().map_err(Error::io("starting a runtime"))?;
+        match task {
+            Task::All(arguments) => runtime.block_on(suite::run(&arguments, at_most, output.as_deref())),
+            Task::FloorMember(arguments) => low_rate::floor::run_member(&arguments).map_err(Error::io("the floor")),
+            Task::Bench(bench) => {
+                let tables = runtime.block_on(bench.measure_with_timeout(at_most))?;
+                match json {
+                    Some(file) => write(&file, &serde_json::json!(tables).to_string()),
+                    None => publish(&tables, output.as_deref()),
+                }
+            }
+        }
+    }
+}
+
+impl Task {
     /// Returns the builder of the runtime. Except in benchmarks of the operator, clients use only one core, so that the
     /// members get the others.
     fn runtime(&self) -> Builder {
-        let mut builder = match self {
-            Self::BackupMarks(_) | Self::OperatorMarks(_) | Self::OperatorScale(_) => Builder::new_multi_thread(),
-            Self::Capacity(_)
-            | Self::CatchUp(_)
-            | Self::Console(_)
-            | Self::Failover(_)
-            | Self::FanOut(_)
-            | Self::FloorMember(_)
-            | Self::Growth(_)
-            | Self::Hardship(_)
-            | Self::Kubernetes(_)
-            | Self::LargeResponses(_)
-            | Self::LargeStore(_)
-            | Self::LargeSwap(_)
-            | Self::Leases(_)
-            | Self::LowRate(_)
-            | Self::MemoryLimit(_)
-            | Self::Restore(_)
-            | Self::RollingSwap(_)
-            | Self::SideBySide(_)
-            | Self::Soak(_)
-            | Self::Takeover(_)
-            | Self::Tenants(_)
-            | Self::SurfaceMarks(_) => Builder::new_current_thread(),
-        };
-        builder.enable_all();
-        builder
+        match self {
+            Task::Bench(Bench::BackupMarks(_) | Bench::OperatorMarks(_) | Bench::OperatorScale(_)) => {
+                Builder::new_multi_thread()
+            }
+            _ => Builder::new_current_thread(),
+        }
     }
+}
 
-    /// Runs the benchmark, aborting on timeout or Ctrl-C. Processes are stopped and their directories removed either
-    /// way.
-    async fn run_with_timeout(self, minutes: u32) -> Result<(), Error> {
+impl Bench {
+    /// Runs the benchmark, aborting on timeout, Ctrl-C or SIGTERM. Processes are stopped and their directories removed
+    /// either way.
+    async fn measure_with_timeout(self, minutes: u32) -> Result<Vec<Table>, Error> {
         let unfinished =
             |why: String| Err(Error::Unexpected { what: "the measurement is unfinished".into(), detail: why });
+        let mut interrupts = Interrupts::listen()?;
         tokio::select! {
             measured = self.measure() => measured,
             () = tokio::time::sleep(Duration::from_secs(60 * u64::from(minutes))) => {
                 unfinished(format!("{minutes} minutes have passed; --at-most allows more"))
             }
-            Ok(()) = tokio::signal::ctrl_c() => unfinished("Ctrl-C".into()),
+            signal = interrupts.next() => unfinished(signal.into()),
         }
     }
 
-    async fn measure(self) -> Result<(), Error> {
+    async fn measure(self) -> Result<Vec<Table>, Error> {
         match self {
             Self::BackupMarks(arguments) => backup_marks::measure(&arguments).await,
             Self::Capacity(arguments) => capacity::measure(&arguments).await,
@@ -151,10 +165,10 @@ impl Bench {
             Self::Console(arguments) => console::measure(&arguments).await,
             Self::Failover(arguments) => failover::measure(&arguments).await,
             Self::FanOut(arguments) => {
-                let meaning = "A request is an event; its latency begins with the response to the put.";
+                let meaning =
+                    "Each delivered event counts as a request, timed from the put's response. The puts fix the rate.";
                 side_by_side::measure(&arguments, &FAN_OUT, meaning).await
             }
-            Self::FloorMember(arguments) => low_rate::floor::run_member(&arguments).map_err(Error::io("the floor")),
             Self::Growth(arguments) => growth::measure(&arguments).await,
             Self::Hardship(arguments) => hardship::measure(&arguments).await,
             Self::Kubernetes(arguments) => kubernetes::measure(&arguments).await,
@@ -171,7 +185,12 @@ impl Bench {
             Self::Restore(arguments) => restore::measure(&arguments).await,
             Self::RollingSwap(arguments) => takeover::rolling_swap::measure(&arguments).await,
             Self::SideBySide(arguments) => {
-                side_by_side::measure(&arguments, &PUTS_AND_RANGES, "A request is a put or a range.").await
+                side_by_side::measure(
+                    &arguments,
+                    &PUTS_AND_RANGES,
+                    "The generator competes with the members for CPU time.",
+                )
+                .await
             }
             Self::Soak(arguments) => soak::measure(&arguments).await,
             Self::SurfaceMarks(arguments) => surface_marks::measure(&arguments).await,

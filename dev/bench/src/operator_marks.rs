@@ -1,7 +1,5 @@
 //! Measures how long changes of an `EtcdCluster` take on the Kubernetes test cluster, and how they affect clients.
 
-use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -12,8 +10,8 @@ use quorate_e2e::kubernetes::{Datastore, OperatorEnv};
 use serde_json::{Value, json};
 
 use crate::driver::clients::Clients;
-use crate::report::publish::publish;
-use crate::report::statistics::{median, percentile};
+use crate::report::statistics::percentile;
+use crate::report::table::{COUNT, Metric, QUORATE, TIMES, Table, lower};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const PVCS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
@@ -29,41 +27,20 @@ pub struct Arguments {
     /// Number of rounds. Each round makes all changes on a new Kubernetes cluster.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-/// Names and units of the measurements, in the order of the table.
-const MEASUREMENTS: [(&str, &str); 8] = [
-    ("three members ready after kubectl apply", "s"),
-    ("3 to 5 members", "s"),
-    ("5 to 3 members", "s"),
-    ("p99 of puts during these changes, compared with before", "x"),
-    ("a killed member serves again", "s"),
-    ("a member with a lost volume replaced", "s"),
-    ("rolling restart of three", "s"),
-    ("puts that failed during the restart, after one retry", ""),
-];
-
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let mut samples = vec![Vec::new(); MEASUREMENTS.len()];
-    for round in 1..=arguments.rounds {
-        let values = round_of_changes().await?;
-        eprintln!("round {round}: {values:.1?}");
-        for (all, value) in samples.iter_mut().zip(values) {
-            all.push(value);
-        }
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
+    let mut table = Table::new(
+        "A three-node Kubernetes test cluster backed by etcd, with the operator installed by Helm. Four clients put \
+         every 10 ms through the client Service.",
+    );
+    for _ in 0..arguments.rounds {
+        table.record("", QUORATE, round_of_changes().await?);
     }
-    let mut table = String::from("| | median | most |\n|---|---:|---:|\n");
-    for ((what, unit), values) in MEASUREMENTS.iter().zip(samples) {
-        let max = percentile(&values, 100);
-        let _ = writeln!(table, "| {what} | {:.1} {unit} | {max:.1} {unit} |", median(values));
-    }
-    publish(&table, arguments.output.as_deref())
+    Ok(vec![table])
 }
 
-async fn round_of_changes() -> Result<[f64; 8], Error> {
+async fn round_of_changes() -> Result<[(Metric<'static>, f64); 8], Error> {
     let mut site = OperatorEnv::install(3, Flavour::Quorate, Datastore::Upstream).await?;
     let started = Instant::now();
     let seconds = |since: Instant| since.elapsed().as_secs_f64();
@@ -101,7 +78,16 @@ async fn round_of_changes() -> Result<[f64; 8], Error> {
     let clients = Clients::start(&inside, &dial, CLIENTS, REQUEST_INTERVAL);
     let rolled = time_change(&mut site, json!({"etcd": {"snapshotCount": 20000}}), 3).await?;
     let during = clients.finish().await?;
-    Ok([formed, grown, shrunk, ratio, killed, replaced, rolled, during.failed as f64])
+    Ok([
+        (lower("three members ready after `kubectl apply`", "s"), formed),
+        (lower("3 to 5 members", "s"), grown),
+        (lower("5 to 3 members", "s"), shrunk),
+        (lower("p99 of puts during these changes, compared with before", TIMES), ratio),
+        (lower("a killed member serves again", "s"), killed),
+        (lower("a member with a lost volume replaced", "s"), replaced),
+        (lower("rolling restart of three", "s"), rolled),
+        (lower("puts that failed during the restart, after one retry", COUNT), during.failed as f64),
+    ])
 }
 
 /// Changes the cluster's spec and returns the seconds until the operator has applied it.

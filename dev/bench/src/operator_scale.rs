@@ -1,9 +1,7 @@
 //! Measures the operator's memory, CPU time and API requests with many idle clusters. Then rolls out a nonexistent
 //! default image, which must affect only the canary cluster, and finally a working image.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -14,8 +12,9 @@ use quorate_e2e::kubernetes::OperatorEnv;
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
+use crate::driver::figures::MIB;
 use crate::driver::metrics::sum;
-use crate::report::publish::publish;
+use crate::report::table::{COUNT, Metric, QUORATE, Table, lower, neutral};
 
 const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/etcdclusters";
 /// Number of clusters that are created at the same time.
@@ -37,12 +36,9 @@ pub struct Arguments {
     /// Duration of the measurement in minutes.
     #[arg(long, default_value_t = 10, value_parser = crate::amount::count::<u64>)]
     minutes: u64,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut site = OperatorEnv::start(3).await?;
     let started = Instant::now();
     for first in (0..arguments.clusters).step_by(BATCH) {
@@ -61,22 +57,29 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let (later, hours) = (site.resource_usage()?, since.elapsed().as_secs_f64() / 3600.0);
     let busy = 100.0 * (later.cpu_seconds - cost.cpu_seconds) / since.elapsed().as_secs_f64();
     let (called, written) = (self::calls(&site).await? - calls, self::writes(&site).await? - writes);
-    let mut table = String::from("| | |\n|---|---:|\n");
-    let _ = writeln!(table, "| clusters at rest | {} |", arguments.clusters);
-    let _ = writeln!(table, "| resident memory | {:.1} MiB |", later.rss_bytes as f64 / f64::from(1 << 20));
-    let _ = writeln!(table, "| CPU time, of one core | {busy:.2} % |");
     let [called, written] = [called, written].map(|count| count / arguments.clusters as f64 / hours);
-    let _ = writeln!(table, "| API calls per cluster and hour | {called:.2} |");
-    let _ = writeln!(table, "| writes among them | {written:.2} |");
-    eprintln!("{table}");
-    table += &roll_out_missing_image(&mut site, arguments.clusters).await?;
-    table += &update(&mut site, arguments.clusters).await?;
-    publish(&table, arguments.output.as_deref())
+    let mut table = Table::new(format!(
+        "{} single-member clusters on three nodes, with a 1 s heartbeat so that they fit on two cores. After they have \
+         been idle, the operator rolls out a nonexistent default image, then a working one. Memory, CPU time and API \
+         calls are the operator's.",
+        arguments.clusters
+    ));
+    let idle = [
+        (lower("resident memory", "MiB"), later.rss_bytes as f64 / MIB),
+        (lower("CPU time, share of one core", "%"), busy),
+        (lower("API calls per cluster", "/h"), called),
+        (lower("writes among them", "/h"), written),
+    ];
+    table.record("idle", QUORATE, idle);
+    let restarted = roll_out_missing_image(&mut site, arguments.clusters).await?;
+    table.record("nonexistent image", QUORATE, [(lower("clusters restarted", COUNT), restarted as f64)]);
+    table.record("working image", QUORATE, update(&mut site, arguments.clusters).await?);
+    Ok(vec![table])
 }
 
-/// Gives the operator a default image that doesn't exist, and waits until all clusters report the failure. Returns a
-/// row for the table.
-async fn roll_out_missing_image(site: &mut OperatorEnv, clusters: usize) -> Result<String, Error> {
+/// Gives the operator a default image that doesn't exist, and waits until all clusters report the failure. Returns the
+/// number of clusters that have restarted.
+async fn roll_out_missing_image(site: &mut OperatorEnv, clusters: usize) -> Result<usize, Error> {
     site.kill().await?;
     site.launch_with(MISSING_IMAGE)?;
     let reports_failure =
@@ -86,12 +89,11 @@ async fn roll_out_missing_image(site: &mut OperatorEnv, clusters: usize) -> Resu
         failed > 0 && failed + count(list, reports_failure) >= clusters
     })
     .await?;
-    let restarted = clusters - in_phase(&list, "Waiting");
-    Ok(format!("| a default image that doesn't exist: clusters that restart | {restarted} |\n"))
+    Ok(clusters - in_phase(&list, "Waiting"))
 }
 
-/// Rolls out a new default image to all clusters. Returns rows for the table.
-async fn update(site: &mut OperatorEnv, clusters: usize) -> Result<String, Error> {
+/// Rolls out a new default image to all clusters.
+async fn update(site: &mut OperatorEnv, clusters: usize) -> Result<[(Metric<'static>, f64); 5], Error> {
     let before = writes(site).await?;
     site.kill().await?;
     site.launch_with(NEXT_IMAGE)?;
@@ -103,11 +105,13 @@ async fn update(site: &mut OperatorEnv, clusters: usize) -> Result<String, Error
     .await?;
     let (minutes, cost) = (since.elapsed().as_secs_f64() / 60.0, site.resource_usage()?);
     let [called, written] = [calls(site).await?, writes(site).await? - before].map(|count| count / clusters as f64);
-    let memory = cost.rss_bytes as f64 / f64::from(1 << 20);
-    Ok(format!(
-        "| another default image, until all clusters have it | {minutes:.1} min |\n| clusters that restart at the same time, at most | {max} |\n\
-         | API calls for each cluster | {called:.1} |\n| writes among them | {written:.1} |\n| resident memory after it | {memory:.1} MiB |\n"
-    ))
+    Ok([
+        (lower("rollout time", "min"), minutes),
+        (neutral("most concurrent restarts", COUNT), max as f64),
+        (lower("API calls per cluster", COUNT), called),
+        (lower("writes among them", COUNT), written),
+        (lower("resident memory afterwards", "MiB"), cost.rss_bytes as f64 / MIB),
+    ])
 }
 
 /// Returns an EtcdCluster manifest with long Raft timeouts. With the defaults, 200 idle members would use most of two

@@ -1,8 +1,7 @@
 //! Measures the time from a snapshot file to a member that serves its data: `etcdutl snapshot restore` and the member's
 //! first start.
 
-use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use clap::Args;
@@ -12,8 +11,7 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
 use crate::driver::figures::{self, QUOTA, STEP_TIMEOUT};
-use crate::report::publish::publish;
-use crate::report::statistics::median;
+use crate::report::table::{FLAVOURS, Table, column, lower};
 
 /// Restores an etcd snapshot with etcd's binaries and with Quorate's, alternately.
 #[derive(Args)]
@@ -24,47 +22,26 @@ pub struct Arguments {
     /// Number of rounds. The table shows medians.
     #[arg(long, default_value_t = 5, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-/// Seconds of each step, with one value per restore.
-#[derive(Default)]
-struct Samples {
-    restore: Vec<f64>,
-    start: Vec<f64>,
-    both: Vec<f64>,
-}
-
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let dir = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
     let snapshot = dir.path().join("snapshot.db");
     save(arguments.mib, &snapshot).await?;
-    let mut samples = [Samples::default(), Samples::default()];
+    let mut table = Table::new(format!(
+        "One member, {} MiB of 4 KiB values. Quorate restores with `--native-format`.",
+        arguments.mib
+    ));
     for round in 0..arguments.rounds {
-        let mut order = [Flavour::Upstream, Flavour::Quorate];
+        let mut order = FLAVOURS;
         order.rotate_left(round % 2);
         for flavour in order {
             let (restore, start) = restore(flavour, &snapshot, QUOTA).await?;
-            eprintln!("round {round}, {flavour}: {restore:.2} s to restore, {start:.2} s to start");
-            let samples = &mut samples[usize::from(flavour == Flavour::Quorate)];
-            samples.restore.push(restore);
-            samples.start.push(start);
-            samples.both.push(restore + start);
+            let steps = [("`etcdutl snapshot restore`", restore), ("first start", start), ("total", restore + start)];
+            table.record("", column(flavour), steps.map(|(what, seconds)| (lower(what, "s"), seconds)));
         }
     }
-    let mut table = format!(
-        "One member and a snapshot with {} MiB of values of 4 KiB; medians of {}, in seconds. Quorate restores with \
-         `--native-format`.\n\n\
-         | server | `etcdutl snapshot restore` | first start | together |\n|---|---:|---:|---:|\n",
-        arguments.mib, arguments.rounds
-    );
-    for (flavour, Samples { restore, start, both }) in ["upstream", "quorate"].iter().zip(samples) {
-        let (restore, start, both) = (median(restore), median(start), median(both));
-        let _ = writeln!(table, "| {flavour} | {restore:.2} | {start:.2} | {both:.2} |");
-    }
-    publish(&table, arguments.output.as_deref())
+    Ok(vec![table])
 }
 
 async fn save(mib: usize, snapshot: &Path) -> Result<(), Error> {

@@ -4,8 +4,6 @@
 //! that a machine that becomes slower affects both. The members' CPU time is measured too, because the
 //! generator uses the same cores and the rates alone don't show how much a server uses.
 
-use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -14,10 +12,9 @@ use quorate_e2e::binaries::{Flavour, tool};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
-use crate::driver::figures::costs;
+use crate::driver::figures::{MIB, costs};
 use crate::driver::workload::{KEY, Summary, Workload};
-use crate::report::publish::publish;
-use crate::report::statistics::median;
+use crate::report::table::{FLAVOURS, Metric, Table, column, higher, lower};
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Minimum number of requests in a run. With fewer requests, the generator doesn't report the 99th percentile.
@@ -35,30 +32,33 @@ pub struct Arguments {
     /// Runs only workloads whose name contains this string.
     #[arg(long, default_value = "")]
     only: String,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 /// Result of one run of a workload against one cluster.
 #[derive(Clone, Copy)]
 pub struct Sample {
     summary: Summary,
-    pub cpu_seconds_per_1000: f64,
+    /// CPU time of all members per request.
+    pub cpu_us: f64,
     /// Resident memory of all three members together, right after the run.
     rss_mib: f64,
 }
 
-/// Results of one workload on one server.
-struct Series {
-    workload: Workload,
-    flavour: Flavour,
-    samples: Vec<Sample>,
+impl Sample {
+    fn figures(self) -> [(Metric<'static>, f64); 5] {
+        let Sample { summary: Summary { requests_per_second, p50_ms, p99_ms }, cpu_us, rss_mib } = self;
+        [
+            (higher("throughput", "/s"), requests_per_second),
+            (lower("p50", "ms"), p50_ms),
+            (lower("p99", "ms"), p99_ms),
+            (lower("CPU time per request", "µs"), cpu_us),
+            (lower("memory", "MiB"), rss_mib),
+        ]
+    }
 }
 
-/// Measures all `workloads` and prints a table. `meaning` is a sentence for the table's caption that explains what
-/// counts as one request.
-pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &str) -> Result<(), Error> {
+/// Measures all `workloads`. `meaning` is a sentence about them for the table's caption.
+pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &str) -> Result<Vec<Table>, Error> {
     let chosen = || workloads.iter().copied().filter(|workload| workload.name.contains(&arguments.only));
     if chosen().next().is_none() {
         let names: Vec<&str> = workloads.iter().map(|workload| workload.name).collect();
@@ -68,15 +68,15 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
         });
     }
     let mut clusters = Vec::new();
-    for flavour in [Flavour::Upstream, Flavour::Quorate] {
+    for flavour in FLAVOURS {
         let cluster = Cluster::builder(flavour, 3).start().await?;
         Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints())?.run(&["put", KEY, "value"]).await?.success()?;
         clusters.push((flavour, cluster));
     }
-    let mut series: Vec<Series> = chosen()
-        .flat_map(|workload| [Flavour::Upstream, Flavour::Quorate].map(|flavour| (workload, flavour)))
-        .map(|(workload, flavour)| Series { workload, flavour, samples: Vec::new() })
-        .collect();
+    let mut table = Table::new(format!(
+        "Three members under etcd's load generator, in interleaved rounds. CPU time and resident memory are summed \
+         over the members. {meaning}"
+    ));
     for round in 0..arguments.rounds {
         for (at, workload) in chosen().enumerate() {
             // Alternate which server goes first.
@@ -84,17 +84,11 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
             clusters.sort_by_key(|(flavour, _)| *flavour != first);
             for (flavour, cluster) in &mut clusters {
                 let sample = run(&workload, cluster, arguments.scale).await?;
-                let rate = sample.summary.requests_per_second;
-                eprintln!("round {}: {}: {flavour}: {rate:.0}/s", round + 1, workload.name);
-                let own = |one: &&mut Series| one.flavour == *flavour && one.workload.name == workload.name;
-                if let Some(one) = series.iter_mut().find(own) {
-                    one.samples.push(sample);
-                }
+                table.record(workload.name, column(*flavour), sample.figures());
             }
         }
     }
-    let table = table(&series, arguments.rounds, meaning);
-    publish(&table, arguments.output.as_deref())
+    Ok(vec![table])
 }
 
 pub async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Result<Sample, Error> {
@@ -113,29 +107,7 @@ pub async fn run(workload: &Workload, cluster: &mut Cluster, scale: f64) -> Resu
     let summary = Summary::parse(&report).ok_or(Error::Unexpected { what, detail: report })?;
     Ok(Sample {
         summary,
-        cpu_seconds_per_1000: (after.cpu_seconds - before.cpu_seconds) * 1000.0
-            / (total * workload.responses_per_call) as f64,
-        rss_mib: after.rss_bytes as f64 / f64::from(1 << 20),
+        cpu_us: (after.cpu_seconds - before.cpu_seconds) * 1e6 / (total * workload.responses_per_call) as f64,
+        rss_mib: after.rss_bytes as f64 / MIB,
     })
-}
-
-fn table(series: &[Series], rounds: usize, meaning: &str) -> String {
-    let mut text = format!("Three members on one machine, medians of {rounds} interleaved rounds. {meaning}\n\n");
-    text += "| workload | server | requests/s | p50 ms | p99 ms | members' CPU s per 1000 | members' RSS MiB |\n";
-    text += "|---|---|---:|---:|---:|---:|---:|\n";
-    for Series { workload, flavour, samples } in series {
-        let column = |value: fn(&Sample) -> f64| median(samples.iter().map(value).collect());
-        // Writing to a `String` can't fail.
-        let _ = writeln!(
-            text,
-            "| {} | {flavour} | {:.0} | {:.2} | {:.2} | {:.4} | {:.0} |",
-            workload.name,
-            column(|sample| sample.summary.requests_per_second),
-            column(|sample| sample.summary.p50_ms),
-            column(|sample| sample.summary.p99_ms),
-            column(|sample| sample.cpu_seconds_per_1000),
-            column(|sample| sample.rss_mib),
-        );
-    }
-    text
 }

@@ -1,8 +1,6 @@
 //! Measures how puts are slowed by token authentication, by the JSON gateway, and by a flood of logins with wrong
 //! passwords.
 
-use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,8 +13,8 @@ use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::wait::{self, Check};
 
-use crate::report::publish::publish;
-use crate::report::statistics::{median, percentile};
+use crate::report::statistics::percentile;
+use crate::report::table::{FLAVOURS, TIMES, Table, column, higher, lower, neutral};
 
 const USER: &str = "root";
 const PASSWORD: &str = "a root's password";
@@ -38,19 +36,6 @@ pub struct Arguments {
     /// Number of callers that try wrong passwords.
     #[arg(long, default_value_t = 200)]
     logins: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
-}
-
-/// Measurements of one server, with one value per round.
-#[derive(Default)]
-struct Samples {
-    plain: Vec<f64>,
-    token: Vec<f64>,
-    gateway: Vec<f64>,
-    quiet_p99_ms: Vec<f64>,
-    flooded_p99_ms: Vec<f64>,
 }
 
 /// Two single-member clusters, without and with authentication.
@@ -80,64 +65,39 @@ impl Pair {
     }
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let flavours = [Flavour::Upstream, Flavour::Quorate];
-    let pairs = [Pair::start(flavours[0]).await?, Pair::start(flavours[1]).await?];
-    let mut samples = [Samples::default(), Samples::default()];
-    for round in 0..arguments.rounds {
-        let mut order = [0, 1];
-        order.rotate_left(round % 2);
-        for at in order {
-            let (pair, samples) = (&pairs[at], &mut samples[at]);
-            samples.plain.push(puts_per_second(pair, false, arguments).await?);
-            samples.token.push(puts_per_second(pair, true, arguments).await?);
-            samples.gateway.push(posts_per_second(&pair.without_auth, arguments).await?);
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
+    let mut pairs = Vec::new();
+    for flavour in FLAVOURS {
+        pairs.push((column(flavour), Pair::start(flavour).await?));
+    }
+    let Arguments { rounds, seconds, clients, logins } = *arguments;
+    let mut table = Table::new(format!(
+        "One member, {clients} clients, in interleaved rounds of {seconds} s. In the flood, {logins} clients try wrong \
+         passwords."
+    ));
+    for _ in 0..rounds {
+        for (server, pair) in &pairs {
+            let plain = puts_per_second(pair, false, arguments).await?;
+            let token = puts_per_second(pair, true, arguments).await?;
+            let gateway = posts_per_second(&pair.without_auth, arguments).await?;
             // Logs in before the flood, because logins don't succeed during it.
             let mut paced = pair.client(true).await?;
-            samples.quiet_p99_ms.push(p99_of_paced(&mut paced, arguments).await?);
-            let flood = Flood::start(pair, arguments.logins).await?;
-            samples.flooded_p99_ms.push(p99_of_paced(&mut paced, arguments).await?);
+            let quiet_ms = p99_of_paced(&mut paced, arguments).await?;
+            let flood = Flood::start(pair, logins).await?;
+            let flooded_ms = p99_of_paced(&mut paced, arguments).await?;
             flood.finish(pair).await?;
-            eprintln!(
-                "round {round}, {}: {:.0} puts/s, {:.0} with a token, {:.0} by the gateway; p99 {:.1} ms, flooded \
-                 {:.1} ms",
-                flavours[at],
-                last(&samples.plain),
-                last(&samples.token),
-                last(&samples.gateway),
-                last(&samples.quiet_p99_ms),
-                last(&samples.flooded_p99_ms)
-            );
+            let (rate, p99) = (higher("puts", "/s"), lower("put p99", "ms"));
+            let ratio = neutral("compared with plain gRPC", TIMES);
+            table.record("plain gRPC", server, [(rate, plain)]);
+            table.record("with a token", server, [(rate, token), (ratio, token / plain)]);
+            table.record("through the gateway", server, [(rate, gateway), (ratio, gateway / plain)]);
+            table.record("one client alone", server, [(p99, quiet_ms)]);
+            let ratio = neutral("compared with alone", TIMES);
+            table.record("during a flood of logins", server, [(p99, flooded_ms), (ratio, flooded_ms / quiet_ms)]);
         }
+        pairs.reverse();
     }
-    let mut table = format!(
-        "One member, {} clients; medians of {} rounds of {} s; ratios are medians of each round's.\n\n\
-         | server | put/s | with a token | by the gateway | put p99 ms | beside {} wrong logins |\n|---|---:|---:|---:|---:|---:|\n",
-        arguments.clients, arguments.rounds, arguments.seconds, arguments.logins
-    );
-    for (flavour, samples) in flavours.iter().zip(samples) {
-        let token = ratio(&samples.token, &samples.plain);
-        let gateway = ratio(&samples.gateway, &samples.plain);
-        let flooded = ratio(&samples.flooded_p99_ms, &samples.quiet_p99_ms);
-        let _ = writeln!(
-            table,
-            "| {flavour} | {:.0} | {:.0} ({token:.2}x) | {:.0} ({gateway:.2}x) | {:.1} | {:.1} ({flooded:.1}x) |",
-            median(samples.plain),
-            median(samples.token),
-            median(samples.gateway),
-            median(samples.quiet_p99_ms),
-            median(samples.flooded_p99_ms)
-        );
-    }
-    publish(&table, arguments.output.as_deref())
-}
-
-fn last(values: &[f64]) -> f64 {
-    values.last().copied().unwrap_or(f64::NAN)
-}
-
-fn ratio(values: &[f64], to: &[f64]) -> f64 {
-    median(values.iter().zip(to).map(|(value, to)| value / to).collect())
+    Ok(vec![table])
 }
 
 /// Returns the puts per second of clients that put as fast as the server responds.

@@ -1,6 +1,6 @@
 //! The steps of the benchmark.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -10,23 +10,19 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::resource_usage::ResourceUsage;
 
+use crate::driver::fill::{self, PAGE_VALUE_BYTES};
 use crate::driver::open_loop::at_fixed_rate;
-use crate::driver::{figures, fill};
-use crate::report::publish::publish;
-use crate::report::statistics::{median, percentile};
+use crate::driver::{figures, space};
+use crate::report::statistics::percentile;
+use crate::report::table::{QUORATE, TIMES, Table, lower};
 use crate::{catch_up, restore};
 
 const NO_QUOTA: &str = "--quota-backend-bytes=-1";
-/// With its key, such a value fills one page of a snapshot file. A value of 4 KiB would take two.
-const VALUE_BYTES: usize = 4000;
-const GIB: f64 = (1 << 30) as f64;
 /// Puts or reads per second while latency is measured.
 const RATE: u32 = 500;
 const READ_DURATION: Duration = Duration::from_secs(10);
 /// Disk space per GiB of values: the store, and a learner's store or a snapshot file.
 const DISK_FACTOR: f64 = 2.1;
-/// Disk space for WALs and running compactions.
-const DISK_RESERVE_GIB: f64 = 6.0;
 
 /// Fills a Quorate member with many GiB, and measures start, catch-up, snapshot, compaction, restore, memory and latency.
 #[derive(Args)]
@@ -34,76 +30,70 @@ pub struct Arguments {
     /// GiB of values in the store.
     #[arg(long, default_value_t = 32.0, value_parser = crate::amount::factor)]
     gib: f64,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let gib = arguments.gib;
+    space::check(&format!("--gib {gib}"), gib * DISK_FACTOR)?;
     let dir = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
-    check_space(gib, free_gib(dir.path())?)?;
-    let keys = (gib * GIB / VALUE_BYTES as f64).ceil() as usize;
-    let mut table = format!(
-        "One member with {gib} GiB of values of {VALUE_BYTES} bytes; latency at {RATE} requests/s.\n\n\
-         | what | unit | Quorate |\n|---|---|---:|\n"
-    );
-    let mut record = |what: &str, unit: &str, value: f64| {
-        eprintln!("{what}: {value:.2} {unit}");
-        table += &format!("| {what} | {unit} | {value:.2} |\n");
-    };
+    let keys = (gib * space::GIB / PAGE_VALUE_BYTES as f64).ceil() as usize;
+    let mut table = Table::new(format!(
+        "One member with {gib} GiB of incompressible values of {PAGE_VALUE_BYTES} bytes; one run. Latency is measured \
+         at {RATE} requests/s. The first two starts have a cold page cache."
+    ));
+    let (duration, memory) = (lower("duration", "s"), lower("memory afterwards", "MiB"));
 
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag(NO_QUOTA).start().await?;
-    let started = Instant::now();
-    fill::put_large(&figures::connect_without_timeout(&cluster.member(0).endpoint()).await?, keys, VALUE_BYTES).await?;
-    record("filling it", "s", started.elapsed().as_secs_f64());
-    record("data directory", "MiB", figures::data_dir_mib(&cluster)?);
-    record("memory, filled", "MiB", figures::resident_mib(&mut cluster)?);
+    let (client, started) = (figures::connect_without_timeout(&cluster.member(0).endpoint()).await?, Instant::now());
+    fill::put_large(&client, keys, PAGE_VALUE_BYTES).await?;
+    drop(client);
+    let loaded = [
+        (duration, started.elapsed().as_secs_f64()),
+        (lower("data directory", "GiB"), figures::data_dir_mib(&cluster)? / 1024.0),
+        (memory, figures::resident_mib(&mut cluster)?),
+    ];
+    table.record("loading the keys", QUORATE, loaded);
     cluster.kill_all()?;
-    record("start after `kill -9`", "s", figures::start(&mut cluster).await?);
-    record("start after SIGTERM", "s", figures::restart(&mut cluster).await?);
-    record("memory after the start", "MiB", figures::resident_mib(&mut cluster)?);
-    record("read p99, random keys", "ms", read_p99(&cluster, keys).await?);
+    table.record("start after `kill -9`", QUORATE, [(duration, cold_start(&mut cluster).await?)]);
+    cluster.member(0).terminate().await?;
+    let start = [(duration, cold_start(&mut cluster).await?), (memory, figures::resident_mib(&mut cluster)?)];
+    table.record("start after SIGTERM", QUORATE, start);
+    table.record("reads of random keys", QUORATE, [(lower("p99", "ms"), read_p99(&cluster, keys).await?)]);
 
-    let mut learner = catch_up::Samples::default();
-    catch_up::add_learner(Flavour::Quorate, &mut cluster, "learner", NO_QUOTA, RATE, &mut learner).await?;
-    record("put p99", "ms", median(learner.before_ms));
-    record("learner catch-up", "s", median(learner.seconds));
-    record("put p99 during catch-up", "ms", median(learner.during_ms));
-    record("completed puts during catch-up", "1/s", median(learner.rate));
-
+    let learner = catch_up::add_learner(Flavour::Quorate, &mut cluster, "learner", NO_QUOTA, RATE).await?;
+    let slowdown =
+        |p99_ms: f64| (lower("put p99, compared with before the catch-up", TIMES), p99_ms / learner.before_ms);
+    table.record("learner catch-up", QUORATE, learner.figures().into_iter().chain([slowdown(learner.during_ms)]));
+    let bulk = |(seconds, p99_ms)| [(duration, seconds), (lower("put p99 meanwhile", "ms"), p99_ms), slowdown(p99_ms)];
     let snapshot = dir.path().join("snapshot.db");
-    let (seconds, p99) = with_puts(&cluster, figures::save_snapshot_to(&cluster, Flavour::Quorate, &snapshot)).await?;
-    record("snapshot save", "s", seconds);
-    record("put p99 during snapshot save", "ms", p99);
-    let (seconds, p99) = compact(&cluster, keys / 10).await?;
-    record("compaction of a tenth", "s", seconds);
-    record("put p99 during compaction", "ms", p99);
-    let usage = ResourceUsage::from_pid(cluster.member(0).running()?.pid())?;
-    record("peak memory since the start", "MiB", usage.peak_rss_bytes as f64 / figures::MIB);
+    let saved = with_puts(&cluster, figures::save_snapshot_to(&cluster, Flavour::Quorate, &snapshot)).await?;
+    table.record("`etcdctl snapshot save`", QUORATE, bulk(saved));
+    table.record("first compaction, which removes a tenth", QUORATE, bulk(compact(&cluster, keys / 10).await?));
+    let peak_mib = ResourceUsage::from_pid(cluster.member(0).running()?.pid())?.peak_rss_bytes as f64 / figures::MIB;
+    table.record("all steps since the start", QUORATE, [(lower("peak memory", "MiB"), peak_mib)]);
     drop(cluster);
 
     let (restore, start) = restore::restore(Flavour::Quorate, &snapshot, NO_QUOTA).await?;
-    record("snapshot restore", "s", restore);
-    record("start after the restore", "s", start);
-    publish(&table, arguments.output.as_deref())
+    table.record("`etcdutl snapshot restore --native-format`", QUORATE, [(duration, restore)]);
+    table.record("start after the restore", QUORATE, [(duration, start)]);
+    Ok(vec![table])
 }
 
-fn free_gib(dir: &Path) -> Result<f64, Error> {
-    let what = format!("reading the free space of {}", dir.display());
-    let disk = rustix::fs::statvfs(dir).map_err(|errno| Error::Io { what, source: errno.into() })?;
-    Ok((disk.f_bavail * disk.f_frsize) as f64 / GIB)
+/// Starts the member with none of its files in the page cache.
+async fn cold_start(cluster: &mut Cluster) -> Result<f64, Error> {
+    let dir = cluster.member(0).data_dir();
+    evict(&dir).map_err(Error::io(format!("evicting {} from the page cache", dir.display())))?;
+    figures::start(cluster).await
 }
 
-fn check_space(gib: f64, free_gib: f64) -> Result<(), Error> {
-    let needed = gib * DISK_FACTOR + DISK_RESERVE_GIB;
-    if needed <= free_gib {
-        return Ok(());
+fn evict(path: &Path) -> std::io::Result<()> {
+    if path.is_dir() {
+        return std::fs::read_dir(path)?.try_for_each(|entry| evict(&entry?.path()));
     }
-    Err(Error::Unexpected {
-        what: format!("--gib {gib} needs {needed:.1} GiB of disk space, but {free_gib:.1} GiB are free"),
-        detail: "lower --gib, or set TMPDIR to a directory on a larger disk".into(),
-    })
+    let file = std::fs::File::open(path)?;
+    // Dirty pages would stay.
+    file.sync_data()?;
+    Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?)
 }
 
 /// Returns the result of `step`, and the p99 of puts during it.
@@ -132,15 +122,4 @@ async fn read_p99(cluster: &Cluster, keys: usize) -> Result<f64, Error> {
     };
     let ((), reads) = at_fixed_rate(RATE, tokio::time::sleep(READ_DURATION), read).await;
     Ok(percentile(&reads.complete()?.millis, 99))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn disk_must_hold_more_than_two_copies() {
-        assert!(check_space(32.0, 64.0).is_err());
-        assert!(check_space(32.0, 80.0).is_ok());
-    }
 }

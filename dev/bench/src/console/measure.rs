@@ -1,6 +1,5 @@
-//! Runs the console benchmark and prints its table.
+//! Runs the console benchmark.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -16,8 +15,8 @@ use crate::driver::figures::{self, QUOTA};
 use crate::driver::fill;
 use crate::driver::open_loop::at_fixed_rate;
 use crate::driver::pair::ClusterPair;
-use crate::report::publish::publish;
-use crate::report::rows::{Row, table};
+use crate::report::markdown::thousands;
+use crate::report::table::{ETCD, QUORATE, Row, TIMES, Table, lower, neutral};
 
 /// The root Keys page, and a page that lists 100 prefixes.
 const ROOT_PAGE: &str = "keys";
@@ -43,39 +42,42 @@ pub struct Arguments {
     /// Number of puts per second that the watches report.
     #[arg(long, default_value_t = 100, value_parser = crate::amount::count::<u32>)]
     puts: u32,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let Arguments { keys, rounds, puts, ref output } = *arguments;
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
+    let Arguments { keys, rounds, puts } = *arguments;
     let mut pair = ClusterPair::start(3, QUOTA, rounds).await?;
-    pair.once("filling", "keys", async |cluster| put_keys(cluster, keys).await).await?;
-    let started = pair.rounds("start", "ms", async |cluster| Ok(Console::start(cluster).await?.started_ms)).await?;
-    let all = pair.rounds("first page of the keys", "ms", async |cluster| paint(cluster, ROOT_PAGE).await).await?;
+    pair.once(lower("filling", "keys"), async |cluster| put_keys(cluster, keys).await).await?;
+    let started =
+        pair.rounds(lower("start", "ms"), async |cluster| Ok(Console::start(cluster).await?.started_ms)).await?;
+    let all =
+        pair.rounds(lower("first page of the keys", "ms"), async |cluster| paint(cluster, ROOT_PAGE).await).await?;
     let prefixes =
-        pair.rounds("page of 100 prefixes", "ms", async |cluster| paint(cluster, PREFIXES_PAGE).await).await?;
-    let memory = pair.rounds("memory after both pages", "MiB", async |cluster| memory(cluster).await).await?;
+        pair.rounds(lower("page of 100 prefixes", "ms"), async |cluster| paint(cluster, PREFIXES_PAGE).await).await?;
+    let memory = pair.rounds(lower("memory after both pages", "MiB"), async |cluster| memory(cluster).await).await?;
     let unit = "µs/s";
-    let watch = pair.rounds("members' time for a watch", unit, async |cluster| watches(cluster, puts).await).await?;
+    let watch = pair.rounds(lower("member CPU, watch", unit), async |cluster| watches(cluster, puts).await).await?;
     let visible =
-        pair.rounds("the same for a visible overview", unit, async |cluster| consoles(cluster, true).await).await?;
+        pair.rounds(lower("member CPU, visible overview", unit), async |cluster| consoles(cluster, true).await).await?;
     let hidden =
-        pair.rounds("the same for a hidden page", unit, async |cluster| consoles(cluster, false).await).await?;
+        pair.rounds(lower("member CPU, hidden page", unit), async |cluster| consoles(cluster, false).await).await?;
     let relative_cost = relative_cost(&visible, &watch);
-    let table = format!(
-        "Three members on one machine, {keys} keys; medians of {rounds}. A page is measured in Chromium, from the \
-         request until it is painted. The watch reports {puts} puts a second.\n\n{}",
-        table(&[started, all, prefixes, memory, watch, visible, hidden, relative_cost])
+    let caption = format!(
+        "`etcdctl console` against three members with {} keys. Pages are timed in Chromium, from request to paint. \
+         Member CPU is the total for one client; the reference watch receives {puts} puts/s.",
+        thousands(keys as u64)
     );
-    publish(&table, output.as_deref())
+    let rows = vec![started, all, prefixes, memory, watch, visible, hidden, relative_cost];
+    Ok(vec![Table { rows, ..Table::new(caption) }])
 }
 
 /// Returns the CPU cost of a visible Overview page relative to that of a watch.
 fn relative_cost(console: &Row, watch: &Row) -> Row {
-    let [upstream, quorate] = [0, 1].map(|server| vec![console.medians()[server] / watch.medians()[server]]);
-    Row { upstream, quorate, ..Row::new("visible overview / watch", "x") }
+    let mut row = Row::new(neutral("visible overview / watch", TIMES));
+    for server in [ETCD, QUORATE] {
+        row.extend(server, [console.median(server) / watch.median(server)]);
+    }
+    row
 }
 
 async fn put_keys(cluster: &Cluster, keys: usize) -> Result<f64, Error> {
@@ -144,8 +146,11 @@ mod tests {
 
     #[test]
     fn relative_cost_is_ratio_of_medians() {
-        let row = |upstream, quorate| Row { upstream, quorate, ..Row::new("", "") };
+        let row = |etcd, quorate| Row {
+            samples: vec![(ETCD.into(), etcd), (QUORATE.into(), quorate)],
+            ..Row::new(lower("", ""))
+        };
         let relative_cost = relative_cost(&row(vec![1.0, 9.0, 2.0], vec![3.0]), &row(vec![4.0], vec![2.0]));
-        assert_eq!(relative_cost.medians(), [0.5, 1.5]);
+        assert_eq!([ETCD, QUORATE].map(|server| relative_cost.median(server)), [0.5, 1.5]);
     }
 }

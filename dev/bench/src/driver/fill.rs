@@ -9,6 +9,8 @@ use quorate_e2e::member::connect;
 use rand::Rng;
 
 pub const VALUE_BYTES: usize = 4 << 10;
+/// With its key, such a value fills one page of a snapshot file. A value of 4 KiB would take two.
+pub const PAGE_VALUE_BYTES: usize = 4000;
 /// Number of 4 KiB values per transaction.
 const VALUES_PER_TXN: usize = 32;
 /// Large values repeat after this many, which is beyond the window of LZ4 and zstd. Generating each would limit the rate.

@@ -4,7 +4,7 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 
-use crate::report::rows::Row;
+use crate::report::table::{ETCD, Metric, QUORATE, Row};
 
 pub struct ClusterPair {
     upstream: Cluster,
@@ -22,41 +22,36 @@ impl ClusterPair {
     /// Takes a measurement once on each cluster.
     pub async fn once(
         &mut self,
-        what: &'static str,
-        unit: &'static str,
+        metric: Metric<'_>,
         step: impl AsyncFnMut(&mut Cluster) -> Result<f64, Error>,
     ) -> Result<Row, Error> {
-        self.repeated(1, what, unit, step).await
+        self.repeated(1, metric, step).await
     }
 
     /// Takes a measurement several times on each cluster. The order of the clusters alternates.
     pub async fn rounds(
         &mut self,
-        what: &'static str,
-        unit: &'static str,
+        metric: Metric<'_>,
         step: impl AsyncFnMut(&mut Cluster) -> Result<f64, Error>,
     ) -> Result<Row, Error> {
-        self.repeated(self.rounds, what, unit, step).await
+        self.repeated(self.rounds, metric, step).await
     }
 
     async fn repeated(
         &mut self,
         rounds: usize,
-        what: &'static str,
-        unit: &'static str,
+        metric: Metric<'_>,
         mut step: impl AsyncFnMut(&mut Cluster) -> Result<f64, Error>,
     ) -> Result<Row, Error> {
-        let mut row = Row::new(what, unit);
-        for round in 0..rounds {
-            if round % 2 == 0 {
-                row.upstream.push(step(&mut self.upstream).await?);
-                row.quorate.push(step(&mut self.quorate).await?);
-            } else {
-                row.quorate.push(step(&mut self.quorate).await?);
-                row.upstream.push(step(&mut self.upstream).await?);
+        let mut row = Row::new(metric);
+        let mut order = [(ETCD, &mut self.upstream), (QUORATE, &mut self.quorate)];
+        for _ in 0..rounds {
+            for (server, cluster) in &mut order {
+                row.extend(server, [step(cluster).await?]);
             }
+            order.reverse();
         }
-        eprintln!("{what} ({unit}): upstream {:?}, quorate {:?}", row.upstream, row.quorate);
+        eprintln!("{} ({}): {:.3?}", metric.what, metric.unit, row.samples);
         Ok(row)
     }
 }

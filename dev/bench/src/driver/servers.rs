@@ -1,12 +1,15 @@
-//! The binaries that a benchmark compares.
+//! The servers that a benchmark compares.
 
 use std::path::{Path, PathBuf};
 
+use etcd_client::{Certificate, Identity, TlsOptions};
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::tls_cluster::TlsCluster;
 
-pub const ETCD: &str = "etcd";
-pub const QUORATE: &str = "Quorate";
+use crate::report::publish::read;
+use crate::report::table::{ETCD, QUORATE};
+
 pub const BASELINE: &str = "baseline";
 
 /// Returns the name, flavour and binary of etcd, of Quorate, and of the Quorate build in the directory `baseline`.
@@ -19,4 +22,14 @@ pub fn list(baseline: Option<&Path>) -> Result<Vec<(&'static str, Flavour, PathB
     ];
     servers.extend(baseline.map(|binary| (BASELINE, Flavour::Quorate, binary)));
     Ok(servers)
+}
+
+/// Prepares a cluster with mTLS, whose members return clients that have the certificate.
+pub fn prepare_tls(flavour: Flavour, members: usize, flags: &[&str]) -> Result<TlsCluster, Error> {
+    let mut tls = TlsCluster::prepare(flavour, members, flags)?;
+    let options = TlsOptions::new()
+        .ca_certificate(Certificate::from_pem(read(&tls.ca.certificate())?))
+        .identity(Identity::from_pem(read(&tls.client.cert)?, read(&tls.client.key)?));
+    (0..members).for_each(|at| tls.cluster.member(at).set_client_tls(options.clone()));
+    Ok(tls)
 }

@@ -9,16 +9,25 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::load::{DEADLINE, VALUE_BYTES, millis};
+use super::load::{DEADLINE, VALUE_BYTES, failure_share, latency, millis};
+use crate::report::statistics::percentile;
+use crate::report::table::{COUNT, Metric, lower};
 
 /// Round-trip times between members: nearby regions, across a continent, and between continents.
 pub const ROUND_TRIPS_MS: [u64; 3] = [30, 130, 300];
 /// The calls that are measured, in the order of the table.
-pub const SERIES: [(Call, Role); 4] = [
+const SERIES: [(Call, Role); 4] = [
     (Call::Write, Role::Leader),
     (Call::Write, Role::Follower),
     (Call::Read, Role::Leader),
     (Call::Read, Role::Follower),
+];
+/// The names of the median and of the 99th percentile of each of the [`SERIES`].
+const LATENCIES: [[&str; 2]; 4] = [
+    ["write at the leader, p50", "write at the leader, p99"],
+    ["write at a follower, p50", "write at a follower, p99"],
+    ["read at the leader, p50", "read at the leader, p99"],
+    ["read at a follower, p50", "read at a follower, p99"],
 ];
 /// How long the cluster stays idle after the network latency is injected. It spans two election timeouts, to show
 /// whether delayed heartbeats alone cause an election.
@@ -29,7 +38,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 const KEY: &str = "distance";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Call {
+enum Call {
     Write,
     /// A linearizable read.
     Read,
@@ -37,25 +46,32 @@ pub enum Call {
 
 /// A member's Raft role before the latency was injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+enum Role {
     Leader,
     Follower,
 }
 
 /// Measurements of one server at one round-trip time.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Samples {
     /// Number of elections during the run, measured as the increase of the Raft term.
-    pub elections: u64,
+    elections: u64,
     /// Latencies for each of the [`SERIES`], measured from the scheduled send time. `None` marks a failed call.
-    pub latencies_ms: [Vec<Option<f64>>; 4],
+    latencies_ms: [Vec<Option<f64>>; 4],
 }
 
 impl Samples {
-    /// Adds the measurements of another round.
-    pub fn add(&mut self, Samples { elections, latencies_ms }: Samples) {
-        self.elections += elections;
-        self.latencies_ms.iter_mut().zip(latencies_ms).for_each(|(all, more)| all.extend(more));
+    /// A failed call counts as the full timeout.
+    pub fn figures(&self) -> Vec<(Metric<'static>, f64)> {
+        let calls = || self.latencies_ms.iter().flatten();
+        let failed = 100.0 * calls().filter(|latency| latency.is_none()).count() as f64 / calls().count() as f64;
+        let mut figures =
+            vec![(lower("elections", COUNT), self.elections as f64), (failure_share("failed requests"), failed)];
+        for ([p50, p99], series) in LATENCIES.into_iter().zip(&self.latencies_ms) {
+            let series: Vec<f64> = series.iter().map(|latency| latency.unwrap_or(millis(DEADLINE))).collect();
+            figures.extend([(latency(p50), percentile(&series, 50)), (latency(p99), percentile(&series, 99))]);
+        }
+        figures
     }
 }
 
@@ -114,4 +130,18 @@ async fn series(client: &Client, call: Call, first: Instant) -> Vec<Option<f64>>
         (timeout_at(due + DEADLINE, succeeds).await == Ok(true)).then(|| millis(due.elapsed()))
     }))
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_call_counts_as_full_timeout() {
+        let mut latencies_ms = [30.0, 60.0, 31.0, 61.0].map(|latency| vec![Some(latency); 5]);
+        latencies_ms[2][0] = None;
+        let values: Vec<f64> =
+            Samples { elections: 2, latencies_ms }.figures().iter().map(|(_, value)| *value).collect();
+        assert_eq!(values, [2.0, 5.0, 30.0, 30.0, 60.0, 60.0, 31.0, 5000.0, 61.0, 61.0]);
+    }
 }

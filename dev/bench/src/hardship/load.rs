@@ -15,6 +15,7 @@ use quorate_e2e::member::connect;
 use quorate_e2e::wait::{self, Check};
 
 use crate::report::statistics::percentile;
+use crate::report::table::{Metric, lower};
 
 /// Interval between writes, over all clients.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
@@ -28,6 +29,15 @@ pub const VALUE_BYTES: usize = 100;
 /// Number of successful writes before the fault, and the time limit for them.
 const WARM_UP_WRITES: usize = 300;
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The share of requests that failed.
+pub const fn failure_share(what: &str) -> Metric<'_> {
+    lower(what, "%").tolerating(0.5)
+}
+
+pub const fn latency(what: &str) -> Metric<'_> {
+    lower(what, "ms").tolerating(20.0)
+}
 
 /// A scheduled write. All times are relative to the creation of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +59,20 @@ pub struct WriteStats {
 }
 
 impl WriteStats {
+    /// Returns the statistics of a time without a successful write.
+    pub fn outage(time: Duration) -> WriteStats {
+        WriteStats { gap_ms: millis(time), succeeded: 0.0, p99_ms: millis(DEADLINE) }
+    }
+
+    pub fn figures(self) -> [(Metric<'static>, f64); 3] {
+        let WriteStats { gap_ms, succeeded, p99_ms } = self;
+        [
+            (lower("longest write gap", "ms").tolerating(100.0), gap_ms),
+            (failure_share("failed writes"), 100.0 - succeeded),
+            (latency("p99"), p99_ms),
+        ]
+    }
+
     pub fn from_writes(writes: &[Write], span: &Range<Duration>) -> WriteStats {
         let due: Vec<&Write> = writes.iter().filter(|write| span.contains(&write.due)).collect();
         let latencies: Vec<f64> =

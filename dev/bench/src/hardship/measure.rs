@@ -1,6 +1,5 @@
 //! Measures each fault on a new cluster under load, for both servers and in several rounds.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -8,72 +7,84 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::environment::machines::Machines;
 
-use super::distance::{self, ROUND_TRIPS_MS, Samples};
+use super::distance::{self, ROUND_TRIPS_MS};
+use super::faults;
 use super::load::{Load, WriteStats};
 use super::scenarios::{SCENARIOS, Scenario};
-use super::table::{Rounds, cells, table};
-use super::{distance_table, faults};
-use crate::report::publish::publish;
-use crate::report::rows::FLAVOURS;
+use crate::report::table::{COUNT, FLAVOURS, Table, column, lower};
+
+/// The row that has 1 for a round without a leader. It is left out if there was none.
+const LEADERLESS: &str = "no leader";
 
 /// Injects disk, process and network faults and WAN latency into etcd and Quorate, and prints how clients are affected.
 #[derive(Args)]
 pub struct Arguments {
-    /// Number of rounds. The fault table shows medians; the WAN latency table pools all rounds.
+    /// Number of rounds. The tables show medians.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Measures only rows whose name contains this string. "between" selects the WAN latency rows.
+    /// Measures only rows whose name contains this string. "between" selects the WAN latency rows, and "faults"
+    /// all others.
     #[arg(long, default_value = "")]
     only: String,
-    /// Also writes the tables to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let tables = [measure_faults(arguments).await?, measure_distances(arguments).await?];
-    let tables: Vec<String> = tables.into_iter().flatten().collect();
-    publish(&tables.join("\n"), arguments.output.as_deref())
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
+    let mut tables = vec![measure_faults(arguments).await?, measure_distances(arguments).await?];
+    tables.retain(|table| !table.rows.is_empty());
+    if tables.is_empty() {
+        return Err(Error::Unexpected {
+            what: "--only must be \"faults\", \"between\", or a part of one of these names".into(),
+            detail: SCENARIOS.map(|row| row.name).join("; "),
+        });
+    }
+    Ok(tables)
 }
 
-/// Returns the order in which to measure etcd and Quorate, as indexes into [`FLAVOURS`]. It alternates between rounds
-/// and between table rows, so that neither server always goes first.
-fn order(round: usize, row: usize) -> [usize; 2] {
+/// Returns the order in which to measure etcd and Quorate. It alternates between rounds and between table rows, so that
+/// neither server always goes first.
+fn order(round: usize, row: usize) -> [Flavour; 2] {
     let first = (round + row) % 2;
-    [first, 1 - first]
+    [FLAVOURS[first], FLAVOURS[1 - first]]
 }
 
-/// Returns the WAN latency table, or `None` if `--only` selects none of its rows.
-async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Error> {
-    let selected = ROUND_TRIPS_MS.into_iter().filter(|ms| distance::name(*ms).contains(&arguments.only));
-    let mut rows: Vec<(u64, [Samples; 2])> = selected.map(|ms| (ms, Default::default())).collect();
+async fn measure_distances(arguments: &Arguments) -> Result<Table, Error> {
+    let mut table = Table::new(
+        "Three members with default flags and the same RTT between each pair, for 8 s. Clients next to the leader and \
+         a follower each send 50 writes and 50 linearizable reads per second, open loop. Differences of up to 20 ms, \
+         or 0.5 % of the requests, also count as noise.",
+    );
     for round in 0..arguments.rounds {
-        for (at, (round_trip_ms, all)) in rows.iter_mut().enumerate() {
-            for server in order(round, at) {
-                let samples = distance::run(*round_trip_ms, FLAVOURS[server]).await?;
-                let (name, cells) = (distance::name(*round_trip_ms), distance_table::cells(&samples));
-                eprintln!("round {}: {name}: {}: {cells}", round + 1, FLAVOURS[server]);
-                all[server].add(samples);
+        let selected = ROUND_TRIPS_MS.into_iter().filter(|ms| distance::name(*ms).contains(&arguments.only));
+        for (at, round_trip_ms) in selected.enumerate() {
+            for flavour in order(round, at) {
+                let samples = distance::run(round_trip_ms, flavour).await?;
+                table.record(&distance::name(round_trip_ms), column(flavour), samples.figures());
             }
         }
     }
-    Ok((!rows.is_empty()).then(|| distance_table::table(&rows)))
+    Ok(table)
 }
 
-/// Returns the fault table, or `None` if `--only` selects none of its rows.
-async fn measure_faults(arguments: &Arguments) -> Result<Option<String>, Error> {
-    let rows: Vec<Scenario> = SCENARIOS.into_iter().filter(|row| row.name.contains(&arguments.only)).collect();
-    let mut samples: Vec<(&str, [Rounds; 2])> = rows.iter().map(|row| (row.name, Default::default())).collect();
+async fn measure_faults(arguments: &Arguments) -> Result<Table, Error> {
+    let mut table = Table::new(
+        "Each fault gets a new cluster of three, for 15 or 20 s. Differences of up to 100 ms in the gap, 0.5 % of the \
+         writes, or 20 ms in p99 also count as noise.",
+    );
     for round in 0..arguments.rounds {
-        for (at, (row, (_, rounds))) in rows.iter().zip(&mut samples).enumerate() {
-            for server in order(round, at) {
-                let figures = run(row, FLAVOURS[server]).await?;
-                eprintln!("round {}: {}: {}: {}", round + 1, row.name, FLAVOURS[server], cells(figures));
-                rounds[server].push(figures);
+        let selected = SCENARIOS.iter().filter(|row| arguments.only == "faults" || row.name.contains(&arguments.only));
+        for (at, row) in selected.enumerate() {
+            for flavour in order(round, at) {
+                let stats = run(row, flavour).await?;
+                let outage = WriteStats::outage(Duration::from_secs(row.seconds));
+                table.record(row.name, column(flavour), stats.unwrap_or(outage).figures());
+                table
+                    .row(row.name, lower(LEADERLESS, COUNT))
+                    .extend(column(flavour), [u8::from(stats.is_none()).into()]);
             }
         }
     }
-    Ok((!samples.is_empty()).then(|| table(&samples)))
+    table.rows.retain(|row| row.what != LEADERLESS || row.samples.iter().any(|(_, rounds)| rounds.contains(&1.0)));
+    Ok(table)
 }
 
 /// Measures a fault on a new cluster. Returns `None` if the cluster had no leader.

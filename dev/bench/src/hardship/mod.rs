@@ -5,11 +5,9 @@
 //! instead.
 
 mod distance;
-mod distance_table;
 mod faults;
 mod load;
 mod measure;
 mod scenarios;
-mod table;
 
 pub use measure::{Arguments, measure};

@@ -48,7 +48,10 @@ pub const SCENARIOS: [Scenario; 13] = [
     slow_fsyncs("syncs of the leader take 100 ms", Members::Leader, 100),
     slow_fsyncs("syncs of the leader take 350 ms", Members::Leader, 350),
     row("the leader is paused for 5 s", Fault::PausedLeader { seconds: 5 }),
-    Scenario { members: 4, ..row("the leader of four reaches one of the others", Fault::LeaderReachesOne) },
+    Scenario {
+        members: 4,
+        ..row("partial partition: the leader of four reaches one of the others", Fault::LeaderReachesOne)
+    },
     row("packets from the leader are lost", Fault::LostFromLeader),
     row("packets to the leader are lost", Fault::LostToLeader),
     row("one of three members is down", Fault::FollowerDown),

@@ -6,22 +6,23 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::tls_cluster::TlsCluster;
 
-use crate::report::rows::{FLAVOURS, Row, table};
+use crate::report::table::{FLAVOURS, Table, column, lower};
 
 const CALLS_PER_ROUND: usize = 10;
 
-pub async fn measure(rounds: usize) -> Result<String, Error> {
+pub async fn measure(rounds: usize) -> Result<Table, Error> {
     // Both commands call the same cluster, so that the server makes no difference.
     let mut cluster = TlsCluster::prepare(Flavour::Upstream, 3, &[])?;
     cluster.start().await?;
-    let mut row = Row::new("one `etcdctl put` over TLS", "ms");
+    let mut table = Table::new("Each project's `etcdctl`, against the same etcd cluster.");
+    let row = table.row("", lower("one `etcdctl put` over TLS", "ms"));
     for _ in 0..rounds * CALLS_PER_ROUND {
         for flavour in FLAVOURS {
             let etcdctl = cluster.ctl(flavour, Some(&cluster.client))?;
             let started = Instant::now();
             etcdctl.run(&["put", "key", "value"]).await?.success()?;
-            row.push(flavour, started.elapsed().as_secs_f64() * 1000.0);
+            row.extend(column(flavour), [started.elapsed().as_secs_f64() * 1000.0]);
         }
     }
-    Ok(table(&[row]))
+    Ok(table)
 }

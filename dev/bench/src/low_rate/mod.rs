@@ -1,14 +1,12 @@
 //! Measures requests that arrive one by one, so that batching can't hide their cost.
 //!
-//! [`rounds`] puts each [`load`] on each [`server`], one of which is the [`floor`]. [`table`] formats the results.
-//! [`commands`] times etcdctl.
+//! [`rounds`] puts each [`load`] on each [`server`], one of which is the [`floor`]. [`commands`] times etcdctl.
 
 mod commands;
 pub(crate) mod floor;
 mod load;
 mod rounds;
 mod server;
-mod table;
 
 use std::path::PathBuf;
 
@@ -17,7 +15,10 @@ use quorate_e2e::Error;
 
 use self::load::Load;
 use self::server::Transport;
-use crate::report::publish::publish;
+use crate::report::table::Table;
+
+const GOALS: [Load; 4] = [Load::OneClient, Load::LargePuts(200), Load::Reads(200), Load::Idle];
+const RATES: [u32; 3] = [50, 500, 5000];
 
 /// Measures CPU time, latency, wake-ups and system calls of requests that arrive one by one.
 #[derive(Args)]
@@ -34,9 +35,6 @@ pub struct Arguments {
     /// Directory with the `etcd` of another Quorate build, to compare with in the parts `goals` and `rates`.
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
-    /// Also writes the tables to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -46,33 +44,27 @@ enum Part {
     Commands,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut tables = Vec::new();
-    if arguments.only != Some(Part::Commands) {
-        tables.push(format!(
-            "Three members on one machine, medians of {} interleaved rounds. CPU time, wake-ups and system calls are \
-             those of all three: per request, or per second when idle.\n",
-            arguments.rounds
-        ));
-    }
     for part in Part::value_variants().iter().filter(|part| arguments.only.is_none_or(|only| only == **part)) {
         match part {
-            Part::Goals => {
-                let mut loads = table::GOALS.map(|(load, ..)| load).to_vec();
-                loads.dedup();
-                let series = rounds::measure(arguments, Transport::Plain, &loads).await?;
-                tables.extend([table::goals(&series), table::details(&series)]);
-            }
+            Part::Goals => tables.push(Table {
+                caption: "Three members, in interleaved rounds. CPU time, wake-ups and system calls are those of all \
+                          three, per request. The floor is three processes that only pass 400 bytes on and fsync them."
+                    .into(),
+                ..rounds::measure(arguments, Transport::Plain, &GOALS).await?
+            }),
             Part::Rates => {
-                let rates = [50, 500, 5000];
-                let loads = [rates.map(Load::Reads), rates.map(Load::WatchedPuts)].concat();
-                for (transport, caption) in [(Transport::Plain, "Without TLS"), (Transport::Tls, "With mutual TLS")] {
-                    let series = rounds::measure(arguments, transport, &loads).await?;
-                    tables.push(format!("{caption}:\n\n{}", table::details(&series)));
+                let loads = [RATES.map(Load::Reads), RATES.map(Load::WatchedPuts)].concat();
+                for (transport, caption) in [(Transport::Plain, "Without TLS:"), (Transport::Tls, "With mTLS:")] {
+                    tables.push(Table {
+                        caption: caption.into(),
+                        ..rounds::measure(arguments, transport, &loads).await?
+                    });
                 }
             }
             Part::Commands => tables.push(commands::measure(arguments.rounds).await?),
         }
     }
-    publish(&tables.join("\n"), arguments.output.as_deref())
+    Ok(tables)
 }

@@ -9,60 +9,44 @@ use super::load::{Clients, Load, Run, connect_to_members};
 use super::server::{Server, Transport};
 use crate::driver::counters::{SyscallCounter, WakeUps, cpu_seconds};
 use crate::report::statistics::percentile;
+use crate::report::table::{COUNT, Metric, Table, higher, lower};
 
 /// Pause between connecting and measuring. etcd commits the puts that were sent while connecting within 100 ms.
 const SETTLE_TIME: Duration = Duration::from_millis(120);
 /// Maximum duration of a run that counts system calls.
 const COUNT_DURATION: Duration = Duration::from_secs(1);
 
-/// The results of one load on one server.
-pub struct Series {
-    pub load: Load,
-    pub server: &'static str,
-    pub samples: Vec<Sample>,
-    pub syscalls: Option<f64>,
-}
-
-/// The figures of one round. Those that don't apply to the load are NaN.
-#[derive(Default)]
-pub struct Sample {
-    pub per_second: f64,
-    pub cpu_ms: f64,
-    pub p50_ms: f64,
-    pub p99_ms: f64,
-    pub event_p50_ms: f64,
-    pub event_p99_ms: f64,
-    pub wake_ups: f64,
-}
-
-pub async fn measure(arguments: &Arguments, transport: Transport, loads: &[Load]) -> Result<Vec<Series>, Error> {
+pub async fn measure(arguments: &Arguments, transport: Transport, loads: &[Load]) -> Result<Table, Error> {
     let duration = Duration::from_millis(arguments.millis.into());
     let mut servers = Server::start_all(transport, arguments.baseline.as_deref()).await?;
-    // Each series, with the index of its server.
-    let mut all: Vec<(usize, Series)> = Vec::new();
-    for &load in loads {
-        for (at, (name, _)) in servers.iter().enumerate().filter(|(_, (_, server))| load.applies_to(server)) {
-            all.push((at, Series { load, server: name, samples: Vec::new(), syscalls: None }));
-        }
-    }
+    let group = |load: Load| if transport == Transport::Tls { format!("{load}, mTLS") } else { load.to_string() };
+    let mut table = Table::default();
     for round in 0..arguments.rounds {
-        for same_load in all.chunk_by_mut(|(_, a), (_, b)| a.load == b.load) {
-            for turn in 0..same_load.len() {
-                let (at, Series { load, server, samples, .. }) = &mut same_load[(round + turn) % same_load.len()];
-                let sample = time(&mut servers[*at].1, *load, duration).await?;
-                let Sample { cpu_ms, per_second, .. } = sample;
-                eprintln!("round {}: {load}: {server}: {per_second:.0}/s, {cpu_ms:.3} ms of CPU", round + 1);
-                samples.push(sample);
+        for &load in loads {
+            let mut order: Vec<_> = servers.iter_mut().filter(|(_, server)| load.applies_to(server)).collect();
+            let first = round % order.len();
+            order.rotate_left(first);
+            for (name, server) in order {
+                table.record(&group(load), name, time(server, load, duration).await?);
             }
         }
     }
-    for (at, series) in &mut all {
-        series.syscalls = count_syscalls(&mut servers[*at].1, series.load, duration.min(COUNT_DURATION)).await?;
+    for &load in loads {
+        for (name, server) in servers.iter_mut().filter(|(_, server)| load.applies_to(server)) {
+            let syscalls = count_syscalls(server, load, duration.min(COUNT_DURATION)).await?;
+            table.row(&group(load), lower("system calls", count_unit(load))).extend(name, syscalls);
+        }
     }
-    Ok(all.into_iter().map(|(_, series)| series).collect())
+    Ok(table)
 }
 
-async fn time(server: &mut Server, load: Load, duration: Duration) -> Result<Sample, Error> {
+/// Costs are per request, or per second if there are none.
+fn count_unit(load: Load) -> &'static str {
+    if load == Load::Idle { "/s" } else { COUNT }
+}
+
+/// Returns the figures of one round. Those that don't apply to the load are NaN.
+async fn time(server: &mut Server, load: Load, duration: Duration) -> Result<[(Metric<'static>, f64); 7], Error> {
     let pids = server.pids()?;
     let cpu = || pids.iter().copied().map(cpu_seconds).sum::<Result<f64, Error>>();
     let mut clients = connect(server, load).await?;
@@ -73,15 +57,16 @@ async fn time(server: &mut Server, load: Load, duration: Duration) -> Result<Sam
     if let Some(failure) = &calls.failure {
         eprintln!("{load}: some requests failed, and don't count as completed: {failure:?}");
     }
-    Ok(Sample {
-        per_second: calls.per_second(),
-        cpu_ms: (cpu_after - cpu_before) * 1000.0 / units,
-        p50_ms: percentile(&calls.millis, 50),
-        p99_ms: percentile(&calls.millis, 99),
-        event_p50_ms: percentile(&event_millis, 50),
-        event_p99_ms: percentile(&event_millis, 99),
-        wake_ups: wake_ups_after.since(&wake_ups_before) as f64 / units,
-    })
+    let is_idle = load == Load::Idle;
+    Ok([
+        (higher("completed", "/s"), if is_idle { f64::NAN } else { calls.per_second() }),
+        (lower("CPU time", if is_idle { "ms/s" } else { "ms" }), (cpu_after - cpu_before) * 1000.0 / units),
+        (lower("p50", "ms"), percentile(&calls.millis, 50)),
+        (lower("p99", "ms"), percentile(&calls.millis, 99)),
+        (lower("event p50", "ms"), percentile(&event_millis, 50)),
+        (lower("event p99", "ms"), percentile(&event_millis, 99)),
+        (lower("wake-ups", count_unit(load)), wake_ups_after.since(&wake_ups_before) as f64 / units),
+    ])
 }
 
 /// Returns `None` if perf doesn't start, because the other figures are useful without it.

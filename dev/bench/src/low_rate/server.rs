@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use etcd_client::{Certificate, Identity, TlsOptions};
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
@@ -48,12 +47,7 @@ impl Server {
         let (mut cluster, certificates) = match transport {
             Transport::Plain => (Cluster::builder(flavour, MEMBERS).prepare()?, None),
             Transport::Tls => {
-                let TlsCluster { mut cluster, ca, client, dir } = TlsCluster::prepare(flavour, MEMBERS, &[])?;
-                let read = |file: &Path| std::fs::read(file).map_err(Error::io(format!("reading {}", file.display())));
-                let tls = TlsOptions::new()
-                    .ca_certificate(Certificate::from_pem(read(&ca.certificate())?))
-                    .identity(Identity::from_pem(read(&client.cert)?, read(&client.key)?));
-                (0..MEMBERS).for_each(|at| cluster.member(at).set_client_tls(tls.clone()));
+                let TlsCluster { cluster, dir, .. } = servers::prepare_tls(flavour, MEMBERS, &[])?;
                 (cluster, Some(dir))
             }
         };

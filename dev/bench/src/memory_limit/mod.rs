@@ -10,7 +10,6 @@ mod small_clients;
 mod watchers;
 
 use std::cell::RefCell;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
@@ -18,10 +17,10 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use tokio::time::{sleep, timeout};
 
-use self::outcome::{Outcome, table};
+use self::outcome::Outcome;
 use self::pods::Pods;
 use crate::driver::fill::fill;
-use crate::report::publish::publish;
+use crate::report::table::{Table, column};
 
 /// Ends the run of a server that thrashes without being killed.
 const RUN_TIMEOUT: Duration = Duration::from_secs(20 * 60);
@@ -40,9 +39,6 @@ pub struct Arguments {
     /// MiB of values in the store for the lists. A list reads 100 MB, or all values if that is less.
     #[arg(long, default_value_t = 1024, value_parser = crate::amount::count::<usize>)]
     mib: usize,
-    /// Also writes the tables to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -51,7 +47,7 @@ enum Load {
     Rewrites,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut tables = Vec::new();
     for load in Load::value_variants().iter().copied() {
         if arguments.only.is_some_and(|only| only != load) {
@@ -61,18 +57,16 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
             Load::Lists => (3, 512, format!("{} lists on {} MiB of data", arguments.lists, arguments.mib)),
             Load::Rewrites => (1, 96, format!("{} writes", rewrites::WRITES)),
         };
-        let title = format!("{work}, with {members} × {limit_mib} MiB of memory");
-        let mut columns = Vec::new();
+        let group = if load == Load::Lists { "lists" } else { "rewrites" };
+        let mut table = Table::new(format!("{work}, with {members} × {limit_mib} MiB of memory."));
         for flavour in [Flavour::Quorate, Flavour::Upstream] {
-            eprintln!("{flavour}: {title}");
+            eprintln!("{flavour}: {}", table.caption);
             let pods = Pods::start(flavour, members, limit_mib).await?;
-            let column = [(flavour, observe(&pods, load, arguments).await)];
-            eprintln!("{}", table(&title, &column));
-            columns.extend(column);
+            table.record(group, column(flavour), observe(&pods, load, arguments).await.figures());
         }
-        tables.push(table(&title, &columns));
+        tables.push(table);
     }
-    publish(&tables.join("\n"), arguments.output.as_deref())
+    Ok(tables)
 }
 
 /// Runs the load until it ends or a member exits.
@@ -80,7 +74,7 @@ async fn observe(pods: &Pods, load: Load, arguments: &Arguments) -> Outcome {
     let outcome = RefCell::new(Outcome::default());
     let work = async {
         match timeout(RUN_TIMEOUT, Box::pin(run(pods, load, arguments, &outcome))).await {
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => outcome.borrow_mut().is_finished = true,
             Ok(Err(error)) => eprintln!("the load failed: {}", error.with_causes()),
             Err(_) => eprintln!("the load is unfinished after {RUN_TIMEOUT:?}"),
         }

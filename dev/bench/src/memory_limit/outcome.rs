@@ -1,16 +1,15 @@
 //! What happened to a server under a load.
 
-use std::fmt::Write as _;
 use std::time::Instant;
 
-use quorate_e2e::binaries::Flavour;
-
 use crate::report::statistics::percentile;
+use crate::report::table::{COUNT, Metric, higher, lower, neutral};
 
 /// Updated during the run, which can end at any time. `None` means not measured.
 #[derive(Default)]
 pub struct Outcome {
     pub is_filled: bool,
+    pub is_finished: bool,
     pub completed: usize,
     pub started: Option<Instant>,
     pub seconds: Option<f64>,
@@ -36,32 +35,24 @@ impl Outcome {
         }
     }
 
-    fn cells(&self) -> Vec<(&'static str, String)> {
-        let p99_ms = (!self.small_ms.is_empty()).then(|| percentile(&self.small_ms, 99));
-        let count = |count: Option<usize>| count.map_or("-".to_owned(), |count| count.to_string());
-        let decimal = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.1}"));
-        vec![
-            ("fill completed", String::from(if self.is_filled { "yes" } else { "no" })),
-            ("completed lists or writes", self.completed.to_string()),
-            ("duration, s", decimal(self.seconds)),
-            ("restarts / OOM kills", format!("{} / {}", self.exits, self.oom_kills)),
-            ("elections", self.elections.to_string()),
-            ("expired leases", count(self.expired_leases)),
-            ("failed small requests", format!("{} of {}", self.small_failures, self.small_ms.len())),
-            ("p99 of small requests, ms", decimal(p99_ms)),
-            ("missed watch events", count(self.missed_events)),
-            ("peak resident memory of a member, MiB", decimal(self.peak_resident_mib)),
+    /// Figures that weren't measured are NaN.
+    pub fn figures(&self) -> [(Metric<'static>, f64); 12] {
+        let count = |count: Option<usize>| count.map_or(f64::NAN, |count| count as f64);
+        // A server must not win these by being killed early.
+        let if_finished = |value: Option<f64>| value.filter(|_| self.is_finished).unwrap_or(f64::NAN);
+        [
+            (higher("completed fills", COUNT), f64::from(u8::from(self.is_filled))),
+            (higher("completed lists or writes", COUNT), self.completed as f64),
+            (lower("restarts", COUNT), self.exits as f64),
+            (lower("OOM kills", COUNT), self.oom_kills as f64),
+            (lower("duration", "s"), if_finished(self.seconds)),
+            (lower("elections", COUNT), if_finished(Some(self.elections as f64))),
+            (lower("expired leases", COUNT), count(self.expired_leases)),
+            (neutral("small requests", COUNT), self.small_ms.len() as f64),
+            (lower("failed small requests", COUNT), if_finished(Some(self.small_failures as f64))),
+            (lower("p99 of small requests", "ms"), if_finished(Some(percentile(&self.small_ms, 99)))),
+            (lower("missed watch events", COUNT), count(self.missed_events)),
+            (lower("peak resident memory of a member", "MiB"), if_finished(self.peak_resident_mib)),
         ]
     }
-}
-
-pub fn table(title: &str, columns: &[(Flavour, Outcome)]) -> String {
-    let names: Vec<String> = columns.iter().map(|(flavour, _)| flavour.to_string()).collect();
-    let mut text = format!("| {title} | {} |\n|---|{}\n", names.join(" | "), "---:|".repeat(columns.len()));
-    let cells: Vec<_> = columns.iter().map(|(_, outcome)| outcome.cells()).collect();
-    for (row, (label, _)) in cells.first().into_iter().flatten().enumerate() {
-        let values: Vec<&str> = cells.iter().map(|column| column[row].1.as_str()).collect();
-        let _ = writeln!(text, "| {label} | {} |", values.join(" | "));
-    }
-    text
 }

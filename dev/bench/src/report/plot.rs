@@ -1,8 +1,11 @@
 //! Plots the results of etcd and Quorate as SVG, on logarithmic axes.
 
-use quorate_e2e::binaries::Flavour;
+use std::path::PathBuf;
 
-use crate::report::rows::FLAVOURS;
+use quorate_e2e::binaries::Flavour;
+use serde::{Deserialize, Serialize};
+
+use super::table::{FLAVOURS, column};
 
 /// Number of panels beside each other, and the size of a panel in pixels.
 const COLUMNS: usize = 3;
@@ -22,37 +25,49 @@ polyline.upstream { stroke: #d9730d; stroke-dasharray: 5 3 } polyline.quorate { 
 circle.upstream { fill: #d9730d } circle.quorate { fill: #2f7de1 }
 @media (prefers-color-scheme: dark) { text { fill: #bbb } path { stroke: #444 } }";
 
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Plot {
+    /// Where a benchmark that runs alone writes the plot.
+    pub file: PathBuf,
+    /// What the horizontal axes count.
+    pub across: String,
+    pub panels: Vec<Panel>,
+}
+
 /// A chart of one metric, with a curve per server.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Panel {
-    pub title: &'static str,
-    pub unit: &'static str,
-    /// Points of each server, in the order of [`FLAVOURS`].
+    pub title: String,
+    pub unit: String,
+    /// Points of each server, in the order of [`FLAVOURS`]. All are finite.
     pub curves: [Vec<(f64, f64)>; 2],
 }
 
-/// Draws all panels. Their horizontal axes show the number of `what`.
-pub fn svg(what: &str, panels: &[Panel]) -> String {
-    let width = WIDTH * COLUMNS as f64;
-    let height = LEGEND + HEIGHT * panels.len().div_ceil(COLUMNS) as f64;
-    let mut text = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
-         font-size=\"11\">\n<style>{STYLE}</style>\n"
-    );
-    let mut x = LEFT;
-    for (flavour, name) in FLAVOURS.into_iter().zip(["etcd", "Quorate"]) {
-        text += &polyline(flavour, &[(x, 16.0), (x + 30.0, 16.0)]);
-        text += &format!("<text x=\"{}\" y=\"20\">{name}</text>\n", x + 36.0);
-        x += 110.0;
+impl Plot {
+    pub fn svg(&self) -> String {
+        let Plot { across, panels, .. } = self;
+        let width = WIDTH * COLUMNS as f64;
+        let height = LEGEND + HEIGHT * panels.len().div_ceil(COLUMNS) as f64;
+        let mut text = format!(
+            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
+             font-size=\"11\">\n<style>{STYLE}</style>\n"
+        );
+        let mut x = LEFT;
+        for flavour in FLAVOURS {
+            text += &polyline(flavour, &[(x, 16.0), (x + 30.0, 16.0)]);
+            text += &format!("<text x=\"{}\" y=\"20\">{}</text>\n", x + 36.0, column(flavour));
+            x += 110.0;
+        }
+        text += &format!("<text x=\"{x}\" y=\"20\">across: number of {across}; all axes are logarithmic</text>\n");
+        for (at, panel) in panels.iter().enumerate() {
+            let (column, row) = (at % COLUMNS, at / COLUMNS);
+            text +=
+                &format!("<g transform=\"translate({} {})\">\n", WIDTH * column as f64, LEGEND + HEIGHT * row as f64);
+            text += &panel.draw();
+            text += "</g>\n";
+        }
+        text + "</svg>\n"
     }
-    text += &format!("<text x=\"{x}\" y=\"20\">across: number of {what}; all axes are logarithmic</text>\n");
-    for (at, panel) in panels.iter().enumerate() {
-        let (column, row) = (at % COLUMNS, at / COLUMNS);
-        text += &format!("<g transform=\"translate({} {})\">\n", WIDTH * column as f64, LEGEND + HEIGHT * row as f64);
-        text += &panel.draw();
-        text += "</g>\n";
-    }
-    text + "</svg>\n"
 }
 
 impl Panel {
@@ -138,7 +153,7 @@ mod tests {
     use super::*;
 
     fn panel(upstream: &[(f64, f64)], quorate: &[(f64, f64)]) -> Panel {
-        Panel { title: "a start", unit: "ms", curves: [upstream.to_vec(), quorate.to_vec()] }
+        Panel { title: "a start".into(), unit: "ms".into(), curves: [upstream.to_vec(), quorate.to_vec()] }
     }
 
     #[test]
@@ -160,7 +175,7 @@ mod tests {
     #[test]
     fn panels_are_laid_out_in_rows() {
         let one = panel(&[(1e4, 1.0)], &[(1e4, 2.0)]);
-        let drawn = svg("keys", &vec![one; 7]);
+        let drawn = Plot { file: PathBuf::new(), across: "keys".into(), panels: vec![one; 7] }.svg();
         assert!(drawn.contains("viewBox=\"0 0 780 606\""), "{drawn}");
         assert_eq!(drawn.matches("<g ").count(), 7);
         assert!(drawn.contains("translate(0 416)") && drawn.ends_with("</svg>\n"));

@@ -11,21 +11,21 @@ use super::churn::Outcomes;
 use crate::driver::figures::allocated_bytes;
 use crate::report::plot::Panel;
 use crate::report::statistics::{median, percentile};
+use crate::report::table::{COUNT, FLAVOURS, Metric, Table, column, higher, label, lower};
 
 const MIB: f64 = (1 << 20) as f64;
 /// Linear growth from zero adds 40% in the last quarter.
 const MIN_GROWTH_PER_QUARTER: f64 = 1.03;
 
-/// The title and unit of each curve.
-const CURVES: [(&str, &str); 8] = [
-    ("anonymous memory", "MiB"),
-    ("disk", "MiB"),
-    ("files", "count"),
-    ("descriptors", "count"),
-    ("threads", "count"),
-    ("p99 of writes", "ms"),
-    ("writes", "/s"),
-    ("failed requests", "count"),
+const CURVES: [Metric; 8] = [
+    lower("anonymous memory", "MiB"),
+    lower("disk", "MiB"),
+    lower("files", COUNT),
+    lower("descriptors", COUNT),
+    lower("threads", COUNT),
+    lower("p99 of writes", "ms"),
+    higher("writes", "/s"),
+    lower("failed requests", COUNT),
 ];
 
 pub type Sample = [f64; CURVES.len()];
@@ -58,26 +58,41 @@ pub fn panels(samples: &[Vec<Sample>], interval: Duration) -> Vec<Panel> {
     let minutes = (1..).map(|number| (interval * number).as_secs_f64() / 60.0);
     let points =
         |server: usize, curve: usize| minutes.clone().zip(samples[server].iter().map(|sample| sample[curve])).collect();
-    let panel = |(curve, (title, unit))| Panel { title, unit, curves: [0, 1].map(|server| points(server, curve)) };
+    let panel = |(curve, metric): (usize, Metric)| Panel {
+        title: metric.what.into(),
+        unit: if metric.unit == COUNT { "count" } else { metric.unit }.into(),
+        curves: [0, 1].map(|server| points(server, curve)),
+    };
     CURVES.into_iter().enumerate().map(panel).collect()
 }
 
-pub fn table(panels: &[Panel]) -> String {
-    let mut text = "| median of each quarter | unit | etcd | Quorate |\n|---|---|---|---|\n".to_owned();
-    for Panel { title, unit, curves } in panels {
-        let [etcd, quorate] = curves.each_ref().map(|curve| describe(curve));
-        text += &format!("| {title} | {unit} | {etcd} | {quorate} |\n");
+/// Returns the samples of the last quarter. The caption names the curves that keep growing.
+pub fn table(rate: u16, samples: &[Vec<Sample>]) -> Table {
+    let (mut table, mut growing) = (Table::default(), Vec::new());
+    for (curve, metric) in CURVES.into_iter().enumerate() {
+        for (server, samples) in FLAVOURS.map(column).into_iter().zip(samples) {
+            let values: Vec<f64> = samples.iter().map(|sample| sample[curve]).collect();
+            let last = quarters(&values).last().unwrap_or_default();
+            table.row(&format!("{rate} writes/s"), metric).extend(server, last.iter().copied());
+            growing.extend(keeps_growing(&values).then(|| label(server, metric.what)));
+        }
     }
-    text
+    let growing = if growing.is_empty() { "none".to_owned() } else { format!("**{}**", growing.join(", ")) };
+    table.caption = format!(
+        "The largest of three members under Kubernetes-like churn, in the last quarter of the run. Curves that grow by \
+         over 3 % in each of the last two quarters: {growing}."
+    );
+    table
 }
 
-fn describe(curve: &[(f64, f64)]) -> String {
-    let quarters: Vec<_> =
-        curve.chunks(curve.len().div_ceil(4)).map(|points| median(points.iter().map(|(_, y)| *y).collect())).collect();
+fn quarters(values: &[f64]) -> impl Iterator<Item = &[f64]> {
+    values.chunks(values.len().div_ceil(4))
+}
+
+fn keeps_growing(values: &[f64]) -> bool {
     // Caches fill during the first quarter.
-    let grows = quarters[1..].windows(2).all(|pair| pair[1] > pair[0] * MIN_GROWTH_PER_QUARTER);
-    let values: Vec<_> = quarters.iter().map(|value| format!("{value:.0}")).collect();
-    values.join(", ") + if grows { ": **keeps growing**" } else { "" }
+    let medians: Vec<f64> = quarters(values).skip(1).map(|values| median(values.to_vec())).collect();
+    medians.windows(2).all(|pair| pair[1] > pair[0] * MIN_GROWTH_PER_QUARTER)
 }
 
 #[cfg(test)]
@@ -87,8 +102,7 @@ mod tests {
     #[test]
     fn slow_leak_is_reported_but_not_warm_up_or_compaction_cycles() {
         let curves: [fn(f64) -> f64; 4] = [|x| 100.0 + x / 3.0, |x| x.min(30.0), |x| x % 5.0, |_| 0.0];
-        let grows =
-            curves.map(|y| describe(&Vec::from_iter((0..60).map(|x| (x.into(), y(x.into()))))).contains("growing"));
+        let grows = curves.map(|y| keeps_growing(&Vec::from_iter((0..60).map(|x| y(x.into())))));
         assert_eq!(grows, [true, false, false, false]);
     }
 }

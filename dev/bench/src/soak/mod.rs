@@ -16,9 +16,8 @@ use quorate_e2e::cluster::Cluster;
 
 use self::churn::Churn;
 use self::curves::Sample;
-use crate::report::plot;
-use crate::report::publish::{publish, write};
-use crate::report::rows::FLAVOURS;
+use crate::report::plot::Plot;
+use crate::report::table::{FLAVOURS, Table};
 
 const SAMPLES: u32 = 60;
 /// In an hour, this is kube-apiserver's interval of 5 minutes.
@@ -32,26 +31,22 @@ pub struct Arguments {
     /// Writes per second. Each rate gets its own clusters.
     #[arg(long, value_delimiter = ',', default_value = "200,1", value_parser = crate::amount::count::<u16>)]
     rates: Vec<u16>,
-    /// Also writes the tables to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
     /// Directory for the plots, which are named soak-RATE.svg.
     #[arg(long, default_value = "bin")]
     plots: PathBuf,
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     std::fs::create_dir_all(&arguments.plots).map_err(Error::io("creating the directory of --plots"))?;
     let interval = Duration::from_secs(60) * arguments.minutes / SAMPLES;
     let both = |rate: &u16| try_join_all(FLAVOURS.map(|flavour| age(flavour, *rate, interval)));
-    let mut tables = String::new();
+    let mut tables = Vec::new();
     for (rate, samples) in arguments.rates.iter().zip(try_join_all(arguments.rates.iter().map(both)).await?) {
         let (panels, file) = (curves::panels(&samples, interval), arguments.plots.join(format!("soak-{rate}.svg")));
-        write(&file, &plot::svg("minutes", &panels))?;
-        tables +=
-            &format!("Writes per second: {rate}. The plot is in {}.\n\n{}\n", file.display(), curves::table(&panels));
+        let table = curves::table(*rate, &samples);
+        tables.push(Table { plot: Some(Plot { file, across: "minutes".into(), panels }), ..table });
     }
-    publish(&tables, arguments.output.as_deref())
+    Ok(tables)
 }
 
 async fn age(flavour: Flavour, rate: u16, interval: Duration) -> Result<Vec<Sample>, Error> {

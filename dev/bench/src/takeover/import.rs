@@ -1,6 +1,5 @@
 //! Measures the import of a killed etcd's data directory, and its conversion back.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -11,9 +10,11 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::resource_usage::ResourceUsage;
 use quorate_e2e::wait::{self, Check};
 
-use crate::report::publish::publish;
+use crate::driver::figures::MIB;
+use crate::report::table::{Metric, RESULT, Table, lower};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(900);
+const DURATION: Metric = lower("duration", "s");
 
 /// Starts etcd and Quorate on the data directory of a killed etcd, and converts it back.
 #[derive(Args)]
@@ -21,12 +22,9 @@ pub struct Arguments {
     /// MiB of values in the data directory.
     #[arg(long, default_value_t = 2048, value_parser = crate::amount::count::<usize>)]
     mib: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(Arguments { mib, output }: &Arguments) -> Result<(), Error> {
+pub async fn measure(Arguments { mib }: &Arguments) -> Result<Vec<Table>, Error> {
     let mut cluster = Cluster::builder(Flavour::Upstream, 1).flag("--quota-backend-bytes=-1").start().await?;
     crate::driver::fill::fill(&cluster.client().await?, *mib).await?;
     let restart = restart_as(&mut cluster, Flavour::Upstream).await?;
@@ -37,19 +35,17 @@ pub async fn measure(Arguments { mib, output }: &Arguments) -> Result<(), Error>
     etcdutl.run(&["takeover", "revert", "--to=3.7", &data_dir]).await?.success()?;
     let revert = started.elapsed().as_secs_f64();
     let back = restart_as(&mut cluster, Flavour::Upstream).await?;
-    let table = format!(
-        "One member with {mib} MiB of values of 4 KiB.\n\n\
-         | step | seconds | peak RSS MiB |\n|---|---:|---:|\n\
-         | etcd restarts | {restart} |\n\
-         | Quorate imports and starts | {import} |\n\
-         | `etcdutl takeover revert` | {revert:.1} | |\n\
-         | etcd starts on the result | {back} |\n"
-    );
-    publish(&table, output.as_deref())
+    let mut table =
+        Table::new(format!("One member with {mib} MiB of 4 KiB values. etcd's memory includes its mapped database."));
+    table.record("etcd restarts", RESULT, restart);
+    table.record("Quorate imports and starts", RESULT, import);
+    table.record("`etcdutl takeover revert`", RESULT, [(DURATION, revert)]);
+    table.record("etcd starts on the result", RESULT, back);
+    Ok(vec![table])
 }
 
-/// Kills the member and starts it again. Returns two table cells: the seconds until it is healthy, and its peak memory.
-async fn restart_as(cluster: &mut Cluster, flavour: Flavour) -> Result<String, Error> {
+/// Kills the member and starts it again. Returns the time until it is healthy, and its peak memory.
+async fn restart_as(cluster: &mut Cluster, flavour: Flavour) -> Result<[(Metric<'static>, f64); 2], Error> {
     cluster.kill_all()?;
     cluster.member(0).set_flavour(flavour);
     let started = Instant::now();
@@ -61,5 +57,5 @@ async fn restart_as(cluster: &mut Cluster, flavour: Flavour) -> Result<String, E
     })
     .await?;
     let usage = ResourceUsage::from_pid(member.running()?.pid())?;
-    Ok(format!("{:.1} | {}", started.elapsed().as_secs_f64(), usage.peak_rss_bytes >> 20))
+    Ok([(DURATION, started.elapsed().as_secs_f64()), (lower("peak memory", "MiB"), usage.peak_rss_bytes as f64 / MIB)])
 }

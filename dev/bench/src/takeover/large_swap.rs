@@ -1,7 +1,7 @@
 //! Measures each step of a migration with a large database, after a rolling restart of etcd with the same data.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -14,7 +14,8 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Check};
 
-use crate::report::publish::publish;
+use crate::driver::figures::MIB;
+use crate::report::table::{COUNT, RESULT, Table, lower, neutral};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 const VOTERS: usize = 3;
@@ -28,42 +29,36 @@ pub struct Arguments {
     /// MiB of values. The temporary directory needs about ten times as much.
     #[arg(long, default_value_t = 4096, value_parser = crate::amount::count::<usize>)]
     mib: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(Arguments { mib, output }: &Arguments) -> Result<(), Error> {
+pub async fn measure(Arguments { mib }: &Arguments) -> Result<Vec<Table>, Error> {
     let mut cluster = Cluster::builder(Upstream, VOTERS + 1).flag("--quota-backend-bytes=-1").prepare()?;
     cluster.launch_first(VOTERS).await?;
     crate::driver::fill::fill(&cluster.members()[cluster.leader().await?].client().await?, *mib).await?;
     let urls: Vec<String> = cluster.members()[..VOTERS].iter().map(Member::client_url).collect();
     let mut load = Load::start(&urls, cluster.dir(), &[]).await?;
     load.take_requests();
-    let mut migration = Migration { load, cluster, rows: String::new() };
+    let table = Table::new(format!(
+        "Three members with {mib} MiB of 4 KiB values, under etcd's Go client. A rolling step has a sample for each \
+         member, whose duration is its downtime, from SIGTERM until it is healthy."
+    ));
+    let mut migration = Migration { load, cluster, table };
     migration.roll("etcd restarts", Upstream).await?;
     migration.shadow().await?;
-    migration.roll("swap", Quorate).await?;
-    migration.roll("back to etcd", Upstream).await?;
-    migration.roll("second swap", Quorate).await?;
+    migration.roll("etcd to Quorate", Quorate).await?;
+    migration.roll("Quorate to etcd", Upstream).await?;
+    migration.roll("etcd to Quorate again", Quorate).await?;
     let (etcdctl, started) = (Ctl::etcdctl(Quorate, &urls)?.timeout(STEP_TIMEOUT), Instant::now());
     let timeout = format!("--command-timeout={}s", STEP_TIMEOUT.as_secs());
     etcdctl.run(&["takeover", "finalize", &timeout]).await?.success()?;
     migration.record("finalize", started.elapsed()).await?;
-    let table = format!(
-        "Three members with {mib} MiB of values of 4 KiB, under etcd's Go client. For a step of one voter, the seconds \
-         are its downtime, from SIGTERM until it is healthy.\n\n\
-         | step | seconds | requests | failed | slowest request, ms | largest etcd database, MiB |\n\
-         |---|---:|---:|---:|---:|---:|\n{}",
-        migration.rows
-    );
-    publish(&table, output.as_deref())
+    Ok(vec![migration.table])
 }
 
 struct Migration {
     load: Load,
     cluster: Cluster,
-    rows: String,
+    table: Table,
 }
 
 impl Migration {
@@ -71,7 +66,6 @@ impl Migration {
     async fn roll(&mut self, stage: &str, flavour: Flavour) -> Result<(), Error> {
         let first = self.cluster.leader().await?;
         for at in (0..VOTERS).cycle().skip(first).take(VOTERS) {
-            let role = if self.cluster.leader().await? == at { "leader" } else { "follower" };
             let (member, started) = (self.cluster.member(at), Instant::now());
             let data_dir = member.data_dir();
             member.terminate().await?;
@@ -83,7 +77,7 @@ impl Migration {
             self.launch(at, flavour).await?;
             let downtime = started.elapsed();
             KEPT_COPIES.iter().try_for_each(|copy| delete(&data_dir.join("member").join(copy)))?;
-            self.record(&format!("{stage}: m{at}, {role}"), downtime).await?;
+            self.record(stage, downtime).await?;
         }
         Ok(())
     }
@@ -121,7 +115,7 @@ impl Migration {
         .await
     }
 
-    /// Adds a row with the requests since the previous one.
+    /// Adds a sample with the requests since the previous one.
     async fn record(&mut self, step: &str, duration: Duration) -> Result<(), Error> {
         self.load.wait_for_progress().await?;
         let requests = self.load.take_requests();
@@ -129,13 +123,16 @@ impl Migration {
         let slowest_us = requests.iter().map(|request| request.returned_us.saturating_sub(request.sent_us)).max();
         let mut sizes_mib = Vec::new();
         for member in self.cluster.members()[..VOTERS].iter().filter(|member| member.flavour() == Upstream) {
-            sizes_mib.push(member.status().await?.db_size() >> 20);
+            sizes_mib.push(member.status().await?.db_size() as f64 / MIB);
         }
-        let size = sizes_mib.iter().max().map(i64::to_string).unwrap_or_default();
-        let (seconds, slowest_ms) = (duration.as_secs_f64(), slowest_us.unwrap_or(0) / 1000);
-        let row = format!("| {step} | {seconds:.1} | {} | {failed} | {slowest_ms} | {size} |\n", requests.len());
-        eprint!("{row}");
-        self.rows.push_str(&row);
+        let figures = [
+            (lower("duration", "s"), duration.as_secs_f64()),
+            (neutral("requests", COUNT), requests.len() as f64),
+            (lower("failed requests", COUNT), failed as f64),
+            (lower("slowest request", "ms"), slowest_us.map_or(f64::NAN, |us| us as f64 / 1000.0)),
+            (lower("largest database of etcd", "MiB"), sizes_mib.into_iter().fold(f64::NAN, f64::max)),
+        ];
+        self.table.record(step, RESULT, figures);
         Ok(())
     }
 }

@@ -1,7 +1,5 @@
 //! Measures write downtime while the members of a cluster change between etcd and Quorate, one at a time.
 
-use std::fmt::Write as _;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -15,8 +13,7 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::member::Member;
 
-use crate::report::publish::publish;
-use crate::report::statistics::{median, percentile};
+use crate::report::table::{RESULT, Table, lower};
 
 /// Interval between puts. They go to the members in turn, and don't wait for each other.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
@@ -29,19 +26,20 @@ pub struct Arguments {
     /// Number of clusters to measure.
     #[arg(long, default_value_t = 10, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Also writes the table to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-pub async fn measure(Arguments { rounds, output }: &Arguments) -> Result<(), Error> {
-    let [mut restart, mut swap, mut back, mut finalize] = [const { Vec::new() }; 4];
+pub async fn measure(Arguments { rounds }: &Arguments) -> Result<Vec<Table>, Error> {
+    let mut table = Table::new(
+        "Three members get SIGTERM one after another, the leader first, and restart as etcd or as Quorate. A client \
+         sends a put every 5 ms, to the members in turn. Each round records the longest time without a write.",
+    );
+    let mut record = |step: &str, millis: f64| table.record("", RESULT, [(lower(step, "ms"), millis)]);
     for _ in 0..*rounds {
         let mut cluster = Cluster::builder(Flavour::Upstream, 3).start().await?;
         let clients = try_join_all(cluster.members().iter().map(Member::client)).await?;
-        restart.push(longest_gap_ms(&clients, roll(&mut cluster, Flavour::Upstream)).await?);
-        swap.push(longest_gap_ms(&clients, roll(&mut cluster, Flavour::Quorate)).await?);
-        back.push(longest_gap_ms(&clients, roll(&mut cluster, Flavour::Upstream)).await?);
+        record("etcd restarts", longest_gap_ms(&clients, roll(&mut cluster, Flavour::Upstream)).await?);
+        record("etcd to Quorate", longest_gap_ms(&clients, roll(&mut cluster, Flavour::Quorate)).await?);
+        record("Quorate to etcd", longest_gap_ms(&clients, roll(&mut cluster, Flavour::Upstream)).await?);
         roll(&mut cluster, Flavour::Quorate).await?;
         let etcdctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints())?;
         let command = async {
@@ -49,16 +47,9 @@ pub async fn measure(Arguments { rounds, output }: &Arguments) -> Result<(), Err
             tokio::time::sleep(SETTLE_TIME).await;
             Ok(())
         };
-        finalize.push(longest_gap_ms(&clients, command).await?);
+        record("finalize", longest_gap_ms(&clients, command).await?);
     }
-    let mut table = String::from("| step | longest time without a write, p50 ms | most ms |\n|---|---:|---:|\n");
-    for (step, millis) in
-        [("etcd restarts", restart), ("etcd to Quorate", swap), ("Quorate to etcd", back), ("finalize", finalize)]
-    {
-        let most = percentile(&millis, 100);
-        let _ = writeln!(table, "| {step} | {:.0} | {most:.0} |", median(millis));
-    }
-    publish(&table, output.as_deref())
+    Ok(vec![table])
 }
 
 /// Stops each member with SIGTERM, the leader first, and starts it as `flavour`.

@@ -1,7 +1,6 @@
 //! A quiet tenant's latency, alone and while etcd's load generator floods the cluster as another tenant.
 
 use std::cell::Cell;
-use std::fmt::Write as _;
 use std::process::Command;
 use std::time::Duration;
 
@@ -18,8 +17,8 @@ use quorate_proto::policy::{self, Quota, UpdateRequest, UserLimit};
 use super::{Arguments, endpoint, failed};
 use crate::driver::fill::fill;
 use crate::driver::open_loop::at_fixed_rate;
-use crate::report::rows::FLAVOURS;
-use crate::report::statistics::{median, percentile};
+use crate::report::statistics::percentile;
+use crate::report::table::{COUNT, FLAVOURS, Metric, Table, column, lower, neutral};
 
 const PASSWORD: &str = "password";
 /// The load generator's puts go to one key that consists of zero bytes.
@@ -50,37 +49,27 @@ struct Server {
     flavour: Flavour,
     cluster: Cluster,
     quiet: Client,
-    alone: Vec<Sample>,
-    flooded: Vec<Sample>,
 }
 
-#[derive(Debug)]
-struct Sample {
-    put_p99_ms: f64,
-    read_p99_ms: f64,
-    refusals: u64,
-    /// Of both tenants.
-    writes_per_second: f64,
-}
-
-pub async fn measure(arguments: &Arguments) -> Result<String, Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Table, Error> {
     let mut servers = Vec::new();
     for flavour in FLAVOURS {
         servers.push(start(flavour, &arguments.flood).await?);
     }
-    for round in 0..arguments.rounds {
-        for at in [round % 2, (round + 1) % 2] {
-            let Server { flavour, cluster, quiet, alone, flooded } = &mut servers[at];
-            let before = sample(quiet, arguments.duration()).await?;
+    let mut table = Table::new(format!(
+        "The quiet tenant on three members, in interleaved rounds. The flood runs at niceness {}.",
+        arguments.flood.nice
+    ));
+    for _ in 0..arguments.rounds {
+        for Server { flavour, cluster, quiet } in &servers {
+            table.record("alone", column(*flavour), sample(quiet, arguments.duration()).await?);
             let mut generators = arguments.flood.start(cluster)?;
-            let during = sample(quiet, arguments.duration()).await?;
+            table.record("during the flood", column(*flavour), sample(quiet, arguments.duration()).await?);
             generators.iter_mut().try_for_each(Process::check_running)?;
-            eprintln!("{flavour}: alone {before:.1?}, flooded {during:.1?}");
-            alone.push(before);
-            flooded.push(during);
         }
+        servers.reverse();
     }
-    Ok(table(&servers, arguments))
+    Ok(table)
 }
 
 async fn start(flavour: Flavour, flood: &Flood) -> Result<Server, Error> {
@@ -94,7 +83,7 @@ async fn start(flavour: Flavour, flood: &Flood) -> Result<Server, Error> {
     add_tenants(&mut client).await.map_err(Error::client("adding tenants"))?;
     let quiet = Client::connect(cluster.endpoints(), Some(ConnectOptions::new().with_user("quiet", PASSWORD))).await;
     let quiet = quiet.map_err(Error::client("logging in"))?;
-    Ok(Server { flavour, cluster, quiet, alone: Vec::new(), flooded: Vec::new() })
+    Ok(Server { flavour, cluster, quiet })
 }
 
 async fn add_tenants(client: &mut Client) -> Result<(), etcd_client::Error> {
@@ -131,7 +120,7 @@ impl Flood {
     }
 }
 
-async fn sample(quiet: &Client, duration: Duration) -> Result<Sample, Error> {
+async fn sample(quiet: &Client, duration: Duration) -> Result<[(Metric<'static>, f64); 4], Error> {
     tokio::time::sleep(SETTLE_TIME).await;
     let refusals = &Cell::new(0);
     let send = |is_put: bool| {
@@ -146,40 +135,15 @@ async fn sample(quiet: &Client, duration: Duration) -> Result<Sample, Error> {
     };
     let before = revision(quiet).await?;
     let (((), puts), ((), reads)) = tokio::join!(send(true), send(false));
-    Ok(Sample {
-        put_p99_ms: percentile(&puts.millis, 99),
-        read_p99_ms: percentile(&reads.millis, 99),
-        refusals: refusals.get(),
-        writes_per_second: (revision(quiet).await? - before) as f64 / puts.seconds,
-    })
+    Ok([
+        (lower("put p99", "ms"), percentile(&puts.millis, 99)),
+        (lower("read p99", "ms"), percentile(&reads.millis, 99)),
+        (lower("refusals", COUNT), refusals.get() as f64),
+        (neutral("writes of both tenants", "/s"), (revision(quiet).await? - before) as f64 / puts.seconds),
+    ])
 }
 
 async fn revision(quiet: &Client) -> Result<i64, Error> {
     let response = quiet.kv_client().get(QUIET_KEY, None).await.map_err(Error::client("reading the revision"))?;
     Ok(response.header().map(ResponseHeader::revision).unwrap_or_default())
-}
-
-fn table(servers: &[Server], Arguments { rounds, flood, .. }: &Arguments) -> String {
-    let mut table = format!(
-        "Three members, medians of {rounds} interleaved rounds; refusals are summed. The load generators share the \
-         members' CPUs, the flood at niceness {}.\n\n\
-         | server | quiet tenant | put p99 ms | read p99 ms | refusals | both tenants' writes/s |\n\
-         |---|---|---:|---:|---:|---:|\n",
-        flood.nice
-    );
-    for Server { flavour, alone, flooded, .. } in servers {
-        for (when, samples) in [("alone", alone), ("during the flood", flooded)] {
-            let column = |value: fn(&Sample) -> f64| median(samples.iter().map(value).collect());
-            // Writing to a `String` can't fail.
-            let _ = writeln!(
-                table,
-                "| {flavour} | {when} | {:.1} | {:.1} | {} | {:.0} |",
-                column(|sample| sample.put_p99_ms),
-                column(|sample| sample.read_p99_ms),
-                samples.iter().map(|sample| sample.refusals).sum::<u64>(),
-                column(|sample| sample.writes_per_second),
-            );
-        }
-    }
-    table
 }

@@ -18,7 +18,9 @@ use tonic::transport::Channel;
 use super::{Arguments, endpoint, failed};
 use crate::driver::fill::put_small;
 use crate::driver::open_loop::at_fixed_rate;
+use crate::report::markdown::thousands;
 use crate::report::statistics::{median, percentile};
+use crate::report::table::{COUNT, Metric, QUORATE, Table, lower, neutral};
 
 const PREFIX: &str = "tenants/";
 const TENANTS: usize = 10;
@@ -38,7 +40,7 @@ fn key(number: usize) -> String {
     format!("{}{}/{number}", tenant(number), number % 997)
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<String, Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Table, Error> {
     // The usual soft limit of 1024 is too low for all connections.
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).map_err(failed("raising the file limit"))?;
@@ -46,18 +48,17 @@ pub async fn measure(arguments: &Arguments) -> Result<String, Error> {
     let (client, mut insight) = (cluster.client().await?, InsightClient::new(endpoint(&cluster)?.connect_lazy()));
     put_small(&client, arguments.keys, |number| TxnOp::put(key(number), "v".repeat(number % 100), None)).await?;
     compare_with_scan(&client, &mut insight).await?;
-    let mut rounds = Vec::new();
+    let mut table = Table::new(format!(
+        "One member with {} keys. `du` agrees with a full scan, and `top` names the hot key and its client.",
+        thousands(arguments.keys as u64)
+    ));
     for _ in 0..arguments.rounds {
-        rounds.push(time_du(&client, &mut insight, arguments).await?);
+        table.record("`du`", QUORATE, time_du(&client, &mut insight, arguments).await?);
     }
-    let [du, alone, beside] = [0, 1, 2].map(|at: usize| median(rounds.iter().map(|round| round[at]).collect()));
     let (hot, total) = find_hot_key(&cluster, &mut insight, arguments).await?;
-    Ok(format!(
-        "One member with {} keys. du agrees with a full scan. top names the hot key and its client among {CONNECTIONS} \
-         connections, with {hot} of {total} reads.\n\n| what | median ms |\n|---|---:|\n| du | {du:.0} |\n\
-         | p99 of another client's puts, alone | {alone:.1} |\n| the same while du runs in a loop | {beside:.1} |\n",
-        arguments.keys
-    ))
+    let counts = [("reads of the hot key", hot), ("all reads", total)];
+    table.record("`top`", QUORATE, counts.map(|(what, reads)| (neutral(what, COUNT), reads as f64)));
+    Ok(table)
 }
 
 /// Compares each tenant's keys and live bytes.
@@ -79,12 +80,12 @@ async fn compare_with_scan(client: &Client, insight: &mut InsightClient<Channel>
     if counted == scanned { Ok(()) } else { Err(failed("du")(format!("{counted:?} instead of {scanned:?}"))) }
 }
 
-/// Returns the median time of `du`, and the p99 of puts without and with it, in milliseconds.
+/// Returns the median time of `du`, and the p99 of puts without and with it.
 async fn time_du(
     client: &Client,
     insight: &mut InsightClient<Channel>,
     arguments: &Arguments,
-) -> Result<[f64; 3], Error> {
+) -> Result<[(Metric<'static>, f64); 3], Error> {
     let put = |_: usize| async move {
         client.kv_client().put("beside", "value", None).await.map(drop).map_err(Error::client("a put"))
     };
@@ -99,7 +100,11 @@ async fn time_du(
         Ok::<_, Error>(median(millis))
     };
     let (du, beside) = at_fixed_rate(PUT_RATE, repeat_du, put).await;
-    Ok([du?, percentile(&alone.complete()?.millis, 99), percentile(&beside.complete()?.millis, 99)])
+    Ok([
+        (lower("duration", "ms"), du?),
+        (lower("another client's put p99, alone", "ms"), percentile(&alone.complete()?.millis, 99)),
+        (lower("the same while `du` runs in a loop", "ms"), percentile(&beside.complete()?.millis, 99)),
+    ])
 }
 
 /// Reads random keys on all connections but one, which reads the hot key. Returns top's counts of the hot key's reads

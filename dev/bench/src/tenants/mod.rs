@@ -13,7 +13,7 @@ use quorate_e2e::Error;
 use quorate_e2e::cluster::Cluster;
 use tonic::transport::Endpoint;
 
-use crate::report::publish::publish;
+use crate::report::table::Table;
 
 /// Measures a quiet tenant during another's flood, the audit log's CPU time, and du and top on a million keys.
 #[derive(Args)]
@@ -38,9 +38,6 @@ pub struct Arguments {
     /// Number of keys in the part `insight`.
     #[arg(long, default_value_t = 1_000_000, value_parser = crate::amount::count::<usize>)]
     keys: usize,
-    /// Also writes the tables to this file.
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,7 +53,7 @@ impl Arguments {
     }
 }
 
-pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     let mut tables = Vec::new();
     for part in Part::value_variants().iter().filter(|part| arguments.only.is_none_or(|only| only == **part)) {
         tables.push(match part {
@@ -65,7 +62,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
             Part::Insight => insight::measure(arguments).await?,
         });
     }
-    publish(&tables.join("\n"), arguments.output.as_deref())
+    Ok(tables)
 }
 
 /// Returns the first member's endpoint for Quorate's own services, which etcd's client lacks.
