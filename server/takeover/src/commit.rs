@@ -15,13 +15,13 @@ use crate::files::{self, Files};
 use crate::{Error, Layout, legacy};
 
 /// Commits an import whose store and segment are durable.
-pub(crate) fn import(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
+pub(crate) fn import(data_dir: &DataDir, layout: &Layout, keeps_database: bool) -> Result<(), Error> {
     let (database, kept) = (layout.database(), layout.database_before_import());
     layout.files().remove(&kept)?;
     layout.files().remove(&layout.wal_before_import())?;
     layout.files().rename(&layout.partial_store(), &layout.staged_store())?;
     // With a link, the marker replaces the database atomically. Some file systems have no links.
-    if layout.options.disk.link(&database, &kept).is_err() {
+    if keeps_database && layout.options.disk.link(&database, &kept).is_err() {
         layout.files().rename(&database, &kept)?;
     }
     layout.files().write(&database, marker::CONTENT.as_bytes())?;

@@ -93,7 +93,10 @@ impl Import {
         }
         // Before the commit point, because the WAL is meaningless without it. `None` clears that of a crashed import.
         self.data_dir.record_takeover(takeover)?;
-        commit::import(&self.data_dir, &self.layout)?;
+        // An untouched database from `quorate-backup` is only a copy of its source, and would take half of the volume.
+        // Without that record, a repeated restore needs the database to recognize the member.
+        let keeps_database = self.source.has_run() || !self.layout.restored_from().exists();
+        commit::import(&self.data_dir, &self.layout, keeps_database)?;
         tracing::info!("imported the database of etcd");
         Ok(())
     }
@@ -235,6 +238,29 @@ mod tests {
             assert!(segment(&layout.wal_before_import()) == segment(&before.layout.wal_dir));
             commit::write_marker(&data_dir).unwrap();
             assert_eq!(data_dir.import_record().is_none(), is_committed);
+        });
+    }
+
+    #[test]
+    fn database_is_kept_unless_it_is_an_untouched_restore_of_known_source() {
+        for (term, is_recorded, is_kept) in [(1, true, false), (1, false, true), (2, true, true)] {
+            let fixture = Fixture::new("3.7.0", 1, &[state(term, 0, 1)]);
+            if is_recorded {
+                fs::write(fixture.layout.restored_from(), "{}").unwrap();
+            }
+            fixture.import().unwrap();
+            assert_eq!(fixture.layout.database_before_import().exists(), is_kept, "{term} {is_recorded}");
+        }
+    }
+
+    #[test]
+    fn import_that_drops_database_is_atomic_under_power_failure() {
+        let before = Fixture::new("3.7.0", 1, &[state(1, 0, 1)]);
+        before.layout.files().write(&before.layout.restored_from(), b"{}").unwrap();
+        power::cut_everywhere(&before, Fixture::import, |fixture, _| {
+            fixture.import().unwrap();
+            let (store, _writer) = store::Store::open(&fixture.layout.store(), store::Options::default()).unwrap();
+            assert_eq!((store.applied().index, fixture.layout.database_before_import().exists()), (1, false));
         });
     }
 

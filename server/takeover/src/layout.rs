@@ -70,6 +70,11 @@ impl Layout {
         self.snap_dir().join("db.before-import")
     }
 
+    /// Returns the path of the file in which `quorate-backup` records the source of a restore.
+    pub(crate) fn restored_from(&self) -> PathBuf {
+        self.member().join("restored-from")
+    }
+
     pub(crate) fn wal_before_import(&self) -> PathBuf {
         self.wal_dir.join(quorate_wal::PRE_IMPORT_NAME)
     }
