@@ -3,6 +3,8 @@
 //! The worker's image may be older or newer than the operator. So a new field must be optional, and unknown fields are
 //! ignored.
 
+pub mod shortage;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +58,7 @@ pub struct Backup {
     pub finished: Timestamp,
 }
 
-/// The member's `HashKV` response, which matched the hash computed from the snapshot.
+/// The snapshot's KV hash. It matched the member's `HashKV` response, unless the report has a warning about that.
 ///
 /// Manifests store it too, and their checksums depend on the order of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,7 +66,7 @@ pub struct Backup {
 pub struct KvHash {
     pub hash: u32,
     pub revision: i64,
-    /// The member's compact revision when it computed the hash.
+    /// The compact revision for which the hash was computed.
     pub compact_revision: i64,
 }
 

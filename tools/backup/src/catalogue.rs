@@ -1,6 +1,7 @@
 //! The backup catalogue: lists, prunes and deletes backups, and garbage-collects abandoned uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
@@ -17,8 +18,8 @@ use crate::{layout, store};
 
 /// Maximum number of backups in a listing. Each takes about 500 bytes of memory without its list of parts.
 const BACKUPS_MAX: usize = 50_000;
-/// Maximum number of concurrent chunk deletions. At its default interval, the recorder stores up to 29,000 chunks a
-/// day, and one backup job may have to prune a week or a month of them before it times out.
+/// Maximum number of concurrent deletions. A backup has 128 parts per GiB. At its default interval, the recorder stores
+/// up to 29,000 chunks a day, and one backup job may have to prune a month of them before it times out.
 const CONCURRENT_DELETES_MAX: usize = 32;
 /// A backup without a manifest counts as abandoned if nothing was written to it for this long.
 const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(24);
@@ -355,13 +356,9 @@ async fn delete_prefix_except(
     is_kept: impl Fn(&Path) -> bool,
 ) -> Result<(), Error> {
     let path = Path::from(prefix);
-    let mut listed = store.list(Some(&path));
-    while let Some(object) = listed.try_next().await.map_err(list_error)? {
-        if !is_kept(&object.location) {
-            store::delete(store, &object.location).await?;
-        }
-    }
-    Ok(())
+    let unused = store.list(Some(&path)).map_err(list_error).try_filter(|object| ready(!is_kept(&object.location)));
+    let delete = |object: ObjectMeta| async move { Ok(store::delete(store, &object.location).await?) };
+    unused.try_for_each_concurrent(CONCURRENT_DELETES_MAX, delete).await
 }
 
 /// Returns the IDs of backups that have no manifest and no write within [`ABANDONED_AFTER`].

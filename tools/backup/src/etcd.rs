@@ -30,6 +30,8 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// A watch fragment has about 2 MiB, unless a single value is larger. A list of leases takes 11 bytes per lease.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 const VERSION_BYTES_MAX: usize = 4096;
+/// Even a throttled volume is faster than this.
+const MIN_READ_BYTES_PER_SECOND: u64 = 10 << 20;
 /// Hint appended to authentication and permission errors.
 const ACCESS_ADVICE: &str = "use --user or a client certificate of a user with the role root";
 
@@ -133,6 +135,11 @@ impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Password").finish_non_exhaustive()
     }
+}
+
+/// Returns the timeout for an RPC for which the member reads its whole database.
+pub fn scan_timeout(base: Duration, database_bytes: u64) -> Duration {
+    base + Duration::from_secs(database_bytes / MIN_READ_BYTES_PER_SECOND)
 }
 
 /// Reads a password from a file. Ignores one trailing line break, as the operator does in a Secret.

@@ -1,7 +1,11 @@
 //! Finds the rows of a snapshot that would survive a compaction at its revision, with bounded memory.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::path::Path;
 
 use quorate_format::bbolt::Bucket;
 use quorate_format::hash_kv::{NotAKeyValue, user_key};
@@ -9,8 +13,10 @@ use quorate_format::revision::RevisionKey;
 
 use crate::contents::Error;
 
-/// Maximum number of keys tracked in one pass over the rows (18 MB). Larger keyspaces take several passes.
+/// Maximum number of keys in memory (18 MB). The rows of further keys go to temporary files, with 12 bytes each.
 pub const KEYS_MAX: usize = 900_000;
+/// Number of hash bits that select a temporary file. With more than 58 million keys, the files are split again.
+const PARTITION_BITS: u32 = 6;
 
 /// State of a key that has no live version.
 const DELETED: u32 = u32::MAX;
@@ -28,20 +34,28 @@ pub struct LiveRows {
 impl LiveRows {
     /// Finds the surviving rows. Keys are identified by randomly seeded 64-bit hashes. With a million keys, one run in
     /// 37 million has a collision, which shows up as a hash mismatch between snapshot and member.
-    pub fn find(keys: &Bucket<'_>, revision: i64, keys_max: usize) -> Result<Self, Error> {
+    ///
+    /// Reads the rows once. `spool` is a directory for temporary files.
+    pub fn find(keys: &Bucket<'_>, revision: i64, keys_max: usize, spool: &Path) -> Result<Self, Error> {
         let seed = RandomState::new();
-        let mut live = Self::default();
-        let mut from = 0;
-        loop {
-            let (newest, to) = scan_hash_range(keys, revision, keys_max, &seed, from)?;
-            for number in newest.into_values().filter(|number| *number < DELETED_AT_REVISION) {
-                live.set(number);
+        let mut states = KeyStates::new(keys_max, spool);
+        let mut rows = keys.rows();
+        for number in 0.. {
+            let Some(row) = rows.next()? else { break };
+            let key = RevisionKey::parse(&row.key)?;
+            if key.revision.main > revision {
+                break;
             }
-            match to.checked_add(1) {
-                Some(next) => from = next,
-                None => return Ok(live),
+            if number >= DELETED_AT_REVISION {
+                return Err(Error::TooMany);
             }
+            let hash = seed.hash_one(user_key(&row.value).ok_or(NotAKeyValue(key.revision))?);
+            let deleted = if key.revision.main == revision { DELETED_AT_REVISION } else { DELETED };
+            states.add(hash, if key.tombstone { deleted } else { number }).map_err(Error::Spool)?;
         }
+        let mut live = Self::default();
+        states.finish(&mut live).map_err(Error::Spool)?;
+        Ok(live)
     }
 
     fn set(&mut self, number: u32) {
@@ -61,52 +75,62 @@ impl LiveRows {
     }
 }
 
-/// Finds the newest row of each key in one pass over the snapshot. To bound memory, a pass covers only a range of key
-/// hashes, which starts at `from` and is halved whenever it exceeds `keys_max` keys. Returns the row index for each key
-/// hash, and the end of the range.
-fn scan_hash_range(
-    keys: &Bucket<'_>,
-    revision: i64,
+/// The state of each key, by its hash: the index of its newest row, or that it is deleted.
+struct KeyStates<'a> {
+    in_memory: HashMap<u64, u32>,
     keys_max: usize,
-    seed: &RandomState,
-    from: u64,
-) -> Result<(HashMap<u64, u32>, u64), Error> {
-    let mut newest: HashMap<u64, u32> = HashMap::with_capacity(keys_max);
-    let mut to = u64::MAX;
-    let mut rows = keys.rows();
-    for number in 0.. {
-        let Some(row) = rows.next()? else { break };
-        let key = RevisionKey::parse(&row.key)?;
-        if key.revision.main > revision {
-            break;
-        }
-        if number >= DELETED_AT_REVISION {
-            return Err(Error::TooMany);
-        }
-        let hash = seed.hash_one(user_key(&row.value).ok_or(NotAKeyValue(key.revision))?);
-        if hash < from {
-            continue;
-        }
-        while newest.len() >= keys_max && hash <= to && !newest.contains_key(&hash) {
-            to = from.midpoint(to);
-            newest.retain(|hash, _| *hash <= to);
-        }
-        if hash > to {
-            continue;
-        }
-        let deleted_state = if key.revision.main == revision { DELETED_AT_REVISION } else { DELETED };
-        let is_put = !key.tombstone;
-        newest
-            .entry(hash)
-            .and_modify(|state| match *state {
-                DELETED_AT_REVISION => {}
-                // The key is already deleted, so another deletion changes nothing.
-                DELETED if !is_put => {}
-                _ => *state = if is_put { number } else { deleted_state },
-            })
-            .or_insert(if is_put { number } else { deleted_state });
+    /// The rows of the keys that didn't fit into memory, by partition. All rows of a key are in one file, in order.
+    spilled: HashMap<u64, BufWriter<File>>,
+    spool: &'a Path,
+}
+
+impl<'a> KeyStates<'a> {
+    fn new(keys_max: usize, spool: &'a Path) -> Self {
+        Self { in_memory: HashMap::with_capacity(keys_max), keys_max, spilled: HashMap::new(), spool }
     }
-    Ok((newest, to))
+
+    /// Adds a row. `state` is its index, or the kind of deletion.
+    fn add(&mut self, hash: u64, state: u32) -> io::Result<()> {
+        let has_room = self.in_memory.len() < self.keys_max;
+        match self.in_memory.get_mut(&hash) {
+            Some(&mut DELETED_AT_REVISION) => {}
+            // The key is already deleted, so another deletion changes nothing.
+            Some(&mut DELETED) if state >= DELETED_AT_REVISION => {}
+            Some(known) => *known = state,
+            None if has_room => drop(self.in_memory.insert(hash, state)),
+            None => return self.spill(hash, state),
+        }
+        Ok(())
+    }
+
+    fn spill(&mut self, hash: u64, state: u32) -> io::Result<()> {
+        let file = match self.spilled.entry(hash % (1 << PARTITION_BITS)) {
+            Entry::Occupied(file) => file.into_mut(),
+            Entry::Vacant(slot) => slot.insert(BufWriter::new(tempfile::tempfile_in(self.spool)?)),
+        };
+        // After the rotation, other bits select the partition if this file is split again.
+        file.write_all(&hash.rotate_right(PARTITION_BITS).to_le_bytes())?;
+        file.write_all(&state.to_le_bytes())
+    }
+
+    /// Adds the newest row of each live key to `live`.
+    fn finish(self, live: &mut LiveRows) -> io::Result<()> {
+        self.in_memory.into_values().filter(|state| *state < DELETED_AT_REVISION).for_each(|number| live.set(number));
+        for file in self.spilled.into_values() {
+            let mut file = BufReader::new(file.into_inner()?);
+            file.rewind()?;
+            let mut partition = Self::new(self.keys_max, self.spool);
+            let (mut hash, mut state) = ([0; 8], [0; 4]);
+            while !file.fill_buf()?.is_empty() {
+                file.read_exact(&mut hash)?;
+                file.read_exact(&mut state)?;
+                partition.add(u64::from_le_bytes(hash), u32::from_le_bytes(state))?;
+            }
+            drop(file);
+            partition.finish(live)?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -143,11 +167,26 @@ mod tests {
         })
     }
 
+    #[test]
+    fn partition_that_exceeds_memory_is_split_again() {
+        let (spool, mut live) = (tempfile::tempdir().unwrap(), LiveRows::default());
+        let mut states = KeyStates::new(3, spool.path());
+        // All keys share the first partition. Each is written twice, and every third is then deleted.
+        let hash = |number: u32| u64::from(number % 300) << PARTITION_BITS;
+        (0..600).for_each(|number| states.add(hash(number), number).unwrap());
+        (0..300).step_by(3).for_each(|number| states.add(hash(number), DELETED).unwrap());
+        assert_eq!((states.in_memory.len(), states.spilled.len()), (3, 1));
+        states.finish(&mut live).unwrap();
+        assert!((0..600).all(|number| live.contains(number) == (number >= 300 && number % 3 != 0)));
+        assert_eq!(std::fs::read_dir(spool.path()).unwrap().count(), 0);
+    }
+
     proptest! {
         #[test]
-        fn multi_pass_scan_keeps_same_rows_as_in_memory_key_set(rows in rows(), revision in 1i64..24, keys_max in 2usize..8) {
+        fn spilling_scan_keeps_same_rows_as_in_memory_key_set(rows in rows(), revision in 1i64..24, keys_max in 1usize..8) {
             let reader = database(&rows);
-            let live = LiveRows::find(&reader.bucket(b"key").unwrap().unwrap(), revision, keys_max).unwrap();
+            let keys = reader.bucket(b"key").unwrap().unwrap();
+            let live = LiveRows::find(&keys, revision, keys_max, &std::env::temp_dir()).unwrap();
             let mut set = KeepSet::new(revision);
             for (main, sub, key, tombstone) in &rows {
                 let at = RevisionKey { revision: Revision::new(*main, *sub), tombstone: *tombstone };

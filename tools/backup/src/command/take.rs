@@ -14,7 +14,7 @@ use crate::layout;
 use crate::manifest::Compression;
 use crate::report::Failure;
 use crate::retention::Retention;
-use crate::take::{self, BackupSpec, CompletedBackup, Origin};
+use crate::take::{self, BackupSpec, CompletedBackup};
 
 /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep
 #[derive(clap::Args)]
@@ -68,7 +68,8 @@ impl Take {
         };
         let store = target.open(is_operator, is_long_form)?;
         let taken = take::take(&*store, &spec, &stop).await;
-        let CompletedBackup { manifest, origin } = taken.map_err(|error| Failure::new(error.reason(), &error))?;
+        let CompletedBackup { manifest, existed, warning } =
+            taken.map_err(|error| Failure::new(error.reason(), &error))?;
         let (cluster_id, branch) = manifest.history();
         let pruning = catalogue::prune(&*store, Scope::Branch(cluster_id, branch), retention, Timestamp::now());
         // The backup is complete, even if pruning fails.
@@ -83,16 +84,10 @@ impl Take {
             report.prune_error = json!(error).as_str().map(str::to_owned);
             report.prune_message = Some(message[..message.floor_char_boundary(prune::ERROR_BYTES_MAX)].to_owned());
         }
-        match origin {
-            Origin::Member => {}
-            Origin::MemberWithoutLeader => {
-                report.warning = Some("the member had no leader, so the backup may lack the last writes".to_owned());
-            }
-            Origin::OtherRun => {
-                tracing::warn!(id, taken = %manifest.taken, "this backup exists already, so no new one was taken");
-                report.existed = true;
-            }
+        if existed {
+            tracing::warn!(id, taken = %manifest.taken, "this backup exists already, so no new one was taken");
         }
+        (report.existed, report.warning) = (existed, warning);
         Ok(json!(report))
     }
 }

@@ -8,7 +8,8 @@ use quorate_backoff::Backoff;
 use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, ResponseHeader, TxnRequest, TxnResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, ResponseHeader, StatusRequest, TxnRequest,
+    TxnResponse,
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_rpc::Call;
@@ -20,7 +21,7 @@ use crate::etcd::{self, ClusterAccess, Session};
 
 /// RPC timeout. etcd's own request timeout is 7 s.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for `HashKV` and `Compact`.
+/// Timeout for `HashKV` and `Compact` on an empty database.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(120);
 const RATE_LIMIT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Maximum number of concurrent Lease or Auth RPCs.
@@ -132,12 +133,17 @@ impl Member {
     /// Compacts up to `revision`. Succeeds if that revision is already compacted.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = CompactionRequest { revision, physical: false };
-        ignore_error(EtcdError::Compacted, self.call_within(MAINTENANCE_TIMEOUT, request).await)
+        ignore_error(EtcdError::Compacted, self.call_maintenance(request).await)
     }
 
     /// Returns the KV hash up to a revision.
     pub(super) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
-        self.call_within(MAINTENANCE_TIMEOUT, HashKvRequest { revision }).await
+        self.call_maintenance(HashKvRequest { revision }).await
+    }
+
+    async fn call_maintenance<C: Call>(&self, request: C) -> Result<C::Response, Error> {
+        let database_bytes = self.call(StatusRequest {}).await?.db_size.max(0).cast_unsigned();
+        self.call_within(etcd::scan_timeout(MAINTENANCE_TIMEOUT, database_bytes), request).await
     }
 
     pub(super) async fn call<C: Call>(&self, request: C) -> Result<C::Response, Error> {

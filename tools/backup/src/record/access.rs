@@ -4,6 +4,7 @@
 //! hash, so after a change a [`Writer`] reads the users from a snapshot, in a task that doesn't delay the chunks.
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +33,10 @@ use crate::restore::{self, AuthState, snapshot};
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a snapshot, as a multiple of its duration. It limits the load if users change all the time.
 const SNAPSHOT_PAUSE_FACTOR: u32 = 10;
+/// Limit of that pause, unless the snapshot itself took longer.
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_mins(5);
+/// A change that isn't stored after this long is reported as trouble.
+const DELAY_MAX: Duration = Duration::from_mins(5);
 /// How long a stopping recorder waits for the last state to be stored.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -182,25 +187,35 @@ struct Writer {
 
 impl Writer {
     async fn run(mut self, mut changes: watch::Receiver<Option<Observed>>, monitor: RecorderMonitor) {
-        let mut backoff = BACKOFF;
+        let (mut backoff, mut pending_since) = (BACKOFF, None);
         while changes.changed().await.is_ok() {
-            while let Err(error) = self.store(&mut changes).await {
+            let since = *pending_since.get_or_insert_with(Instant::now);
+            let is_stored = loop {
+                let error = match report_delay(self.store(&mut changes), since, &monitor).await {
+                    Ok(is_stored) => break is_stored,
+                    Err(error) => error,
+                };
                 monitor.set_access_error(AccessStep::Store, Some(short_error_chain(&error)));
                 // The channel closes when the recorder stops.
                 if let Ok(Err(_)) = tokio::time::timeout(backoff.next_delay(), changes.changed()).await {
                     return;
                 }
-            }
+            };
             backoff.reset();
             monitor.set_access_error(AccessStep::Store, None);
+            if is_stored {
+                pending_since = None;
+                monitor.set_access_error(AccessStep::Wait, None);
+            }
         }
     }
 
-    async fn store(&mut self, changes: &mut watch::Receiver<Option<Observed>>) -> Result<(), Error> {
+    /// Returns false if the snapshot already has a later state.
+    async fn store(&mut self, changes: &mut watch::Receiver<Option<Observed>>) -> Result<bool, Error> {
         let observed = changes.borrow_and_update().clone();
-        let Some(Observed { check, auth, policy, previous }) = observed else { return Ok(()) };
+        let Some(Observed { check, auth, policy, previous }) = observed else { return Ok(true) };
         if self.chunk_store.access_names().await?.last().is_some_and(|last| last.fingerprint == check.fingerprint) {
-            return Ok(());
+            return Ok(true);
         }
         let mut rows = Vec::new();
         if auth != AuthState::INITIAL {
@@ -208,17 +223,17 @@ impl Writer {
                 tokio::time::sleep_until(self.next_snapshot).await;
                 let started = Instant::now();
                 let read = self.read_auth().await;
-                self.next_snapshot = Instant::now() + started.elapsed() * SNAPSHOT_PAUSE_FACTOR;
+                self.next_snapshot = Instant::now() + pause_after(started.elapsed());
                 self.auth = Some(read.inspect_err(|_| self.endpoint_index += 1)?);
             }
             // If the snapshot has a later state, the next poll sees that too.
-            let Some((_, found)) = self.auth.as_ref().filter(|(state, _)| *state == auth) else { return Ok(()) };
+            let Some((_, found)) = self.auth.as_ref().filter(|(state, _)| *state == auth) else { return Ok(false) };
             rows.clone_from(found);
         }
         let state = AccessState { format: ACCESS_FORMAT, auth: rows, policy, previous };
         self.chunk_store.write_access(check, auth.revision, &state).await?;
         tracing::info!(revision = check.revision, auth_revision = auth.revision, "stored users, roles and the policy");
-        Ok(())
+        Ok(true)
     }
 
     /// Uses its own connection, because a snapshot would hold up the watch.
@@ -238,13 +253,47 @@ impl Writer {
     }
 }
 
+fn pause_after(snapshot: Duration) -> Duration {
+    (snapshot * SNAPSHOT_PAUSE_FACTOR).min(SNAPSHOT_PAUSE_MAX.max(snapshot))
+}
+
+/// Runs `store`, and reports trouble once the change that was seen at `since` is overdue.
+async fn report_delay<T>(store: impl Future<Output = T>, since: Instant, monitor: &RecorderMonitor) -> T {
+    let mut store = pin!(store);
+    if let Ok(result) = tokio::time::timeout_at(since + DELAY_MAX, &mut store).await {
+        return result;
+    }
+    let trouble = format!("a change has waited over {} s for a snapshot of the database", DELAY_MAX.as_secs());
+    monitor.set_access_error(AccessStep::Wait, Some(trouble));
+    store.await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::monitor::Monitor;
 
     #[test]
     fn cluster_is_polled_only_if_known_to_be_at_least_3_5() {
         assert_eq!(["", "not_decided", "3.0.0", "3.4.0"].map(has_auth_status), [false; 4]);
         assert_eq!(["3.5.0", "3.10.1", "4.0.0"].map(has_auth_status), [true; 3]);
+    }
+
+    #[test]
+    fn pause_after_slow_snapshot_is_limited() {
+        assert_eq!([2, 200, 2000].map(|seconds| pause_after(Duration::from_secs(seconds)).as_secs()), [20, 300, 2000]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn change_that_waits_long_is_reported_as_trouble() {
+        let (monitor, since) = (RecorderMonitor::default(), Instant::now());
+        // The second snapshot is needed because the first has missed the change.
+        for is_reported in [false, true] {
+            let store = async {
+                tokio::time::sleep(Duration::from_secs(200)).await;
+                monitor.status().access_trouble.is_some()
+            };
+            assert_eq!(report_delay(store, since, &monitor).await, is_reported);
+        }
     }
 }

@@ -56,7 +56,7 @@ struct ComponentErrors {
     store: Option<String>,
     backup: Option<String>,
     /// Indexed by [`AccessStep`].
-    access: [Option<String>; 2],
+    access: [Option<String>; 3],
 }
 
 /// The step of recording users, roles and the policy that an error belongs to.
@@ -64,6 +64,8 @@ struct ComponentErrors {
 pub(super) enum AccessStep {
     Poll,
     Store,
+    /// Waiting for a snapshot, or for the pause before it.
+    Wait,
 }
 
 /// The component that an error belongs to.

@@ -4,6 +4,8 @@ use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
 
+use quorate_backup_report::shortage;
+
 use crate::changes::{ChunkStoreError, RecoveryPoint};
 use crate::report::{Failure, Reason};
 use crate::store::{self, ClientError};
@@ -14,7 +16,7 @@ use crate::{etcd, transfer};
 pub enum Error {
     #[error("{} can't be used", path.display())]
     Dir { path: PathBuf, source: io::Error },
-    #[error("{} has {free_bytes} bytes free, and {required_bytes} are needed: enlarge the volume", path.display())]
+    #[error("{} has {}: enlarge the volume", path.display(), shortage::describe(*free_bytes, *required_bytes))]
     NoSpace { path: PathBuf, free_bytes: u64, required_bytes: u64 },
     #[error(
         "{} already has a member that this command didn't create, so nothing was restored: stop that member and move \

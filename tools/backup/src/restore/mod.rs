@@ -6,7 +6,7 @@
 //! - [`provenance`] recognizes a directory that the same command has written.
 //! - [`access`] chooses the recorded users, roles and policy.
 //! - [`auth`] keeps the restored data from locking out the new cluster's administrator.
-//! - [`snapshot`] downloads a snapshot.
+//! - [`snapshot`] downloads a snapshot, and [`space`] checks that it fits.
 
 pub mod access;
 mod auth;
@@ -17,7 +17,7 @@ mod provenance;
 mod replay;
 mod select;
 pub mod snapshot;
-mod space;
+pub mod space;
 mod succession;
 
 pub use auth::AuthState;

@@ -18,7 +18,7 @@ use tokio_stream::StreamExt as _;
 
 use super::Error;
 use crate::codec::PART_BYTES;
-use crate::etcd::Session;
+use crate::etcd::{self, Session};
 use crate::progress::Progress;
 use crate::store::ClientError;
 
@@ -26,8 +26,6 @@ const CHECKSUM_BYTES: usize = 32;
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout between two messages of the snapshot stream.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// A Quorate member reads its whole store before the first message. Even a throttled volume is faster than this.
-const MIN_READ_BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// The fields of a member's `Status` response that `copy` needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,8 +66,9 @@ async fn request(member: &Session, database_bytes: u64) -> Result<BoxStream<'sta
     Ok(Box::pin(pieces.timeout(STALL_TIMEOUT).map(|piece| piece.map_err(|_| Error::Incomplete)?)))
 }
 
+/// A Quorate member reads its whole store before the first message.
 fn start_timeout(database_bytes: u64) -> Duration {
-    STALL_TIMEOUT + Duration::from_secs(database_bytes / MIN_READ_BYTES_PER_SECOND)
+    etcd::scan_timeout(STALL_TIMEOUT, database_bytes)
 }
 
 /// Downloads a snapshot file from the object store and writes its database to `path`. Uses range requests, because a

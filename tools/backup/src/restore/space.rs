@@ -1,4 +1,4 @@
-//! The free disk space check before a restore.
+//! The free disk space check before a download.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ pub(super) fn required_bytes(database_bytes: u64, changes_bytes: u64) -> u64 {
         .saturating_add(RESERVE_BYTES)
 }
 
-pub(super) fn check(dir: &Path, required_bytes: u64) -> Result<(), Error> {
+pub fn check(dir: &Path, required_bytes: u64) -> Result<(), Error> {
     let fail = |error: rustix::io::Errno| Error::Dir { path: dir.to_owned(), source: error.into() };
     let stats = rustix::fs::statvfs(dir).map_err(fail)?;
     // A file system reserves blocks for root.

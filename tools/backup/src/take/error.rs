@@ -25,16 +25,6 @@ pub enum Error {
          of them is corrupt"
     )]
     HashMismatch { endpoint: String, revision: i64, computed: u32, reported: u32 },
-    #[error(
-        "{endpoint} has compacted revision {revision} before its snapshot could be checked: try again, or compact less \
-         often"
-    )]
-    Compacted { endpoint: String, revision: i64 },
-    #[error(
-        "{endpoint} can't return a comparable hash, because its snapshot ends exactly at the compacted revision \
-         {revision}, and more was written since: try again"
-    )]
-    HashUnavailable { endpoint: String, revision: i64 },
     #[error("{endpoint} can't return its KV hash: {}", etcd::explain(status))]
     Hash { endpoint: String, status: Box<tonic::Status> },
     #[error("{} can't be used for the snapshot: choose another directory with --spool", path.display())]
@@ -67,9 +57,7 @@ pub enum Error {
 impl Error {
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Unavailable(_) | Self::Compacted { .. } | Self::HashUnavailable { .. } | Self::NoQuorum { .. } => {
-                Reason::ClusterUnavailable
-            }
+            Self::Unavailable(_) | Self::NoQuorum { .. } => Reason::ClusterUnavailable,
             Self::WrongCluster { .. } => Reason::WrongCluster,
             Self::HashMismatch { .. } | Self::Contents(_) => Reason::HashMismatch,
             Self::Spool { source, .. } if source.kind() == io::ErrorKind::StorageFull => Reason::NoSpace,

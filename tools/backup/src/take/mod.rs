@@ -28,6 +28,9 @@ pub use error::Error;
 
 /// Timeout for deleting the parts of a failed attempt. Pruning removes any leftovers later.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+const NO_LEADER: &str = "the member had no leader, so the backup may lack the last writes";
+const HASH_NOT_COMPARED: &str =
+    "the member has compacted the snapshot's revision, so only the checksum was verified, and not the KV hash";
 
 /// Parameters of one backup.
 pub struct BackupSpec<'a> {
@@ -70,16 +73,9 @@ struct LiveCluster {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CompletedBackup {
     pub manifest: Manifest,
-    pub origin: Origin,
-}
-
-/// Where a backup comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    Member,
-    MemberWithoutLeader,
-    /// Another process had already completed a backup with this ID.
-    OtherRun,
+    /// Whether another process had already completed a backup with this ID.
+    pub existed: bool,
+    pub warning: Option<String>,
 }
 
 /// Takes a backup. On failure or cancellation, deletes the uploaded parts, unless the manifest may have been written.
@@ -179,7 +175,7 @@ fn accept_existing(
     let has_same_flags = manifest.series.as_deref() == spec.series && manifest.encryption == spec.encoding.encryption();
     let is_recent = spec.accepts_older() || live.is_some_and(|live| live.revision == manifest.revision);
     match is_same_cluster && is_recent && (has_same_flags || spec.is_idempotent) {
-        true => Ok(CompletedBackup { manifest, origin: Origin::OtherRun }),
+        true => Ok(CompletedBackup { manifest, existed: true, warning: None }),
         false => Err(already_exists(manifest)),
     }
 }
@@ -228,9 +224,12 @@ async fn run_attempt(
     }
     manifest.finished = Timestamp::now();
     may_be_committed.set(true);
-    let origin = if snapshot.has_leader { Origin::Member } else { Origin::MemberWithoutLeader };
+    let warnings =
+        [(!snapshot.has_leader).then_some(NO_LEADER), (!snapshot.is_hash_compared).then_some(HASH_NOT_COMPARED)];
+    let warning =
+        warnings.into_iter().flatten().map(str::to_owned).reduce(|first, second| format!("{first}; {second}"));
     match commit(store, &manifest).await? {
-        None => Ok(CompletedBackup { manifest, origin }),
+        None => Ok(CompletedBackup { manifest, existed: false, warning }),
         Some(first) => {
             may_be_committed.set(false);
             accept_existing(first, spec, Some(LiveCluster { id: snapshot.cluster_id, revision: manifest.revision }))
@@ -260,6 +259,7 @@ mod tests {
     use object_store::ObjectStoreExt;
     use object_store::local::LocalFileSystem;
     use object_store::memory::InMemory;
+    use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
     use super::*;
     use crate::manifest::Compression;
@@ -283,7 +283,7 @@ mod tests {
         transfer::download(&store, &quick, &DecryptionKeys::default(), io::sink()).await.unwrap();
     }
 
-    fn spec<'a>(members: &'a ClusterAccess, spool: &'a Path) -> BackupSpec<'a> {
+    pub(super) fn spec<'a>(members: &'a ClusterAccess, spool: &'a Path) -> BackupSpec<'a> {
         let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
         BackupSpec {
             members,
@@ -308,7 +308,10 @@ mod tests {
         let (members, spool) = (ClusterAccess::default(), tempfile::tempdir().unwrap());
         let same = || BackupSpec { cluster_id: Some(0xc1), ..spec(&members, spool.path()) };
         let stop = CancellationToken::new();
-        assert_eq!(take(&store, &same(), &stop).await.unwrap(), CompletedBackup { manifest, origin: Origin::OtherRun });
+        assert_eq!(
+            take(&store, &same(), &stop).await.unwrap(),
+            CompletedBackup { manifest, existed: true, warning: None }
+        );
         for other in [
             BackupSpec { is_idempotent: false, ..same() },
             BackupSpec { cluster_id: Some(7), ..same() },
@@ -316,6 +319,20 @@ mod tests {
         ] {
             assert_eq!(take(&store, &other, &stop).await.unwrap_err().reason(), Reason::BackupExists);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn parts_of_8_gib_are_deleted_within_cleanup_timeout() {
+        let slow = ThrottleConfig { wait_delete_per_call: Duration::from_millis(50), ..ThrottleConfig::default() };
+        let store = ThrottledStore::new(InMemory::new(), slow);
+        for part in 0..1024 {
+            store.put(&format!("backups/id/one/{part:05}").into(), "part".into()).await.unwrap();
+        }
+        tokio::time::timeout(CLEANUP_TIMEOUT, catalogue::delete_prefix(&store, "backups/id/one"))
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(store.list_with_delimiter(None).await.unwrap().common_prefixes.is_empty());
     }
 
     /// `Ok(false)` would be reported as `BackupExists`.

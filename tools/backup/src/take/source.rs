@@ -11,27 +11,28 @@ use quorate_format::etcd_error::EtcdError;
 use quorate_format::short_error_chain;
 use quorate_proto::etcdserverpb::{AuthStatusRequest, HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
 use quorate_rpc::Connection;
+use tonic::Status;
 
-use super::{BackupSpec, Error, LiveCluster, remove_spool_file};
+use super::{BackupSpec, Error, HASH_NOT_COMPARED, LiveCluster, remove_spool_file};
 use crate::contents;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::manifest::KvHash;
 use crate::report::Reason;
-use crate::restore::{self, AuthState, snapshot};
+use crate::restore::{self, AuthState, snapshot, space};
 
-/// Maximum number of attempts with each member. A member can stop, or compact the revision that it has just sent.
+/// Maximum number of attempts with each member. A member can stop while it sends its snapshot.
 const ATTEMPTS_MAX: usize = 3;
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry while no member is reachable or there is no leader. A NetworkPolicy may admit a new pod only after
 /// a short delay, and an election also completes within this time.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 const STARTUP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
-/// Timeout for `HashKV`, which scans all keys.
+/// Timeout for `HashKV` on an empty database.
 const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum lag in Raft entries. A member that lags more would serve a stale snapshot.
 const LAG_MAX: u64 = 10_000;
 
-/// A downloaded snapshot whose KV hash matches the member's.
+/// A downloaded snapshot with a valid checksum.
 pub(super) struct Snapshot {
     pub(super) cluster_id: u64,
     pub(super) has_leader: bool,
@@ -41,6 +42,8 @@ pub(super) struct Snapshot {
     pub(super) taken: Timestamp,
     pub(super) contents: contents::Contents,
     pub(super) hash: KvHash,
+    /// Whether the member has reported the same hash. It can't after it has compacted the snapshot's revision.
+    pub(super) is_hash_compared: bool,
     pub(super) rows: u64,
 }
 
@@ -67,7 +70,7 @@ pub(super) async fn fetch(spec: &BackupSpec<'_>, path: &Path) -> Result<Snapshot
         };
         for candidate in candidates {
             let endpoint = candidate.endpoint.clone();
-            match fetch_from(candidate, path).await {
+            match fetch_from(candidate, spec.spool, path).await {
                 Ok(snapshot) => return Ok(snapshot),
                 // Don't fail over: another member's snapshot may be fine, but this member's corruption must be
                 // reported.
@@ -143,58 +146,96 @@ async fn query_status(members: &ClusterAccess, endpoint: &str) -> Result<Candida
     }
 }
 
-async fn fetch_from(candidate: Candidate, path: &Path) -> Result<Snapshot, Error> {
+async fn fetch_from(candidate: Candidate, spool: &Path, path: &Path) -> Result<Snapshot, Error> {
     let Candidate { endpoint, session, header, status } = candidate;
     remove_spool_file(path);
-    snapshot::fetch(&session, status.db_size.max(0).cast_unsigned(), path).await.map_err(|error| match error {
+    let to_error = |error| match error {
         restore::Error::Dir { path, source } => Error::Spool { path, source },
         error => error.into(),
-    })?;
+    };
+    // Free space in the database may not be part of the snapshot.
+    let [database_bytes, in_use_bytes] =
+        [status.db_size, status.db_size_in_use].map(|bytes| bytes.max(0).cast_unsigned());
+    space::check(spool, in_use_bytes).map_err(to_error)?;
+    snapshot::fetch(&session, database_bytes, path).await.map_err(to_error)?;
     let taken = Timestamp::now();
     let reader = Reader::open(path).map_err(contents::Error::from)?;
     let contents = contents::of(&reader).map_err(contents::Error::from)?;
     tracing::info!(endpoint, revision = contents.revision, "comparing the snapshot's hash with the member's");
-    let hash = match comparable_hash(&endpoint, &session, contents).await {
+    let timeout = etcd::scan_timeout(HASH_TIMEOUT, database_bytes);
+    let reported = match comparable_hash(&session, contents, timeout).await {
         // The token may have expired during the download.
-        Err(Error::Hash { status, .. }) if etcd::is_token_stale(&status) => {
+        Err(status) if etcd::is_token_stale(&status) => {
             session.log_in().await?;
-            comparable_hash(&endpoint, &session, contents).await?
+            comparable_hash(&session, contents, timeout).await
         }
-        hash => hash?,
+        hash => hash,
     };
-    let (computed, rows) =
-        tokio::task::spawn_blocking(move || contents::hash(&reader, hash.revision, hash.compact_revision))
-            .await
-            .map_err(|_| Error::TaskFailed)??;
-    if computed != hash.hash {
-        return Err(Error::HashMismatch { endpoint, revision: hash.revision, computed, reported: hash.hash });
+    let reported = reported.map_err(|status| Error::Hash { endpoint: endpoint.clone(), status: Box::new(status) })?;
+    let compact_revision = reported.map_or(contents.compact_revision, |reported| reported.compact_revision);
+    let (hash, rows) = snapshot_hash(reader, contents.revision, compact_revision, spool).await?;
+    match reported {
+        Some(KvHash { hash: reported, revision, .. }) if reported != hash.hash => {
+            return Err(Error::HashMismatch { endpoint, revision, computed: hash.hash, reported });
+        }
+        Some(_) => {}
+        // Another download would fare no better if it takes longer than the cluster keeps its history.
+        None => tracing::warn!(endpoint, revision = contents.revision, "{HASH_NOT_COMPARED}"),
     }
     let ResponseHeader { cluster_id, member_id, .. } = header;
     let StatusResponse { version, raft_term, leader, .. } = status;
-    Ok(Snapshot { cluster_id, has_leader: leader != 0, member_id, version, raft_term, taken, contents, hash, rows })
+    let (has_leader, is_hash_compared) = (leader != 0, reported.is_some());
+    Ok(Snapshot {
+        cluster_id,
+        has_leader,
+        member_id,
+        version,
+        raft_term,
+        taken,
+        contents,
+        hash,
+        is_hash_compared,
+        rows,
+    })
 }
 
-/// Returns the member's KV hash at the snapshot's revision, for verifying the snapshot.
+/// Returns the snapshot's KV hash and its number of rows.
+async fn snapshot_hash(
+    reader: Reader,
+    revision: i64,
+    compact_revision: i64,
+    spool: &Path,
+) -> Result<(KvHash, u64), Error> {
+    let dir = spool.to_owned();
+    let hashed = tokio::task::spawn_blocking(move || contents::hash(&reader, revision, compact_revision, &dir));
+    match hashed.await.map_err(|_| Error::TaskFailed)? {
+        Ok((hash, rows)) => Ok((KvHash { hash, revision, compact_revision }, rows)),
+        Err(contents::Error::Spool(source)) => Err(Error::Spool { path: spool.to_owned(), source }),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the member's KV hash at the snapshot's revision, or `None` if a compaction has made it unavailable.
 ///
 /// If the member was last compacted at exactly that revision, etcd returns a cached hash from before the compaction,
 /// which can't match. Such a response has an older compact revision than the snapshot. The request is then repeated
 /// with revision 0 (latest), which makes etcd compute a new hash.
-async fn comparable_hash(endpoint: &str, session: &Session, contents: contents::Contents) -> Result<KvHash, Error> {
-    let contents::Contents { revision, compact_revision } = contents;
-    let hash = member_hash(endpoint, session, revision).await?;
-    if hash.compact_revision >= compact_revision {
-        return Ok(hash);
-    }
-    let hash = member_hash(endpoint, session, 0).await?;
-    match hash.revision == revision && hash.compact_revision >= compact_revision {
-        true => Ok(hash),
-        false => Err(Error::HashUnavailable { endpoint: endpoint.to_owned(), revision }),
+async fn comparable_hash(
+    session: &Session,
+    contents: contents::Contents,
+    timeout: Duration,
+) -> Result<Option<KvHash>, Status> {
+    let is_comparable =
+        |hash: &KvHash| hash.revision == contents.revision && hash.compact_revision >= contents.compact_revision;
+    match member_hash(session, contents.revision, timeout).await? {
+        Some(hash) if !is_comparable(&hash) => Ok(member_hash(session, 0, timeout).await?.filter(is_comparable)),
+        hash => Ok(hash),
     }
 }
 
-/// Requests the hash at `revision`, or at the member's newest revision if it is 0.
-async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result<KvHash, Error> {
-    let connection = Connection { timeout: Some(HASH_TIMEOUT), ..session.connection() };
+/// Requests the hash at `revision`, or at the member's newest revision if it is 0. Returns `None` if that is compacted.
+async fn member_hash(session: &Session, revision: i64, timeout: Duration) -> Result<Option<KvHash>, Status> {
+    let connection = Connection { timeout: Some(timeout), ..session.connection() };
     match connection.call(HashKvRequest { revision }).await {
         Ok(response) => {
             // Normalize "never compacted" to -1. etcd reports 0 if the store has only its first revision.
@@ -206,11 +247,108 @@ async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result
                 (0, reported) => reported,
                 (requested, _) => requested,
             };
-            Ok(KvHash { hash: response.hash, revision, compact_revision })
+            Ok(Some(KvHash { hash: response.hash, revision, compact_revision }))
         }
-        Err(status) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => {
-            Err(Error::Compacted { endpoint: endpoint.to_owned(), revision })
+        Err(status) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => Ok(None),
+        Err(status) => Err(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use axum::http::{HeaderMap, Uri};
+    use axum::response::{IntoResponse, Response};
+    use object_store::memory::InMemory;
+    use parking_lot::Mutex;
+    use prost::Message;
+    use quorate_format::bbolt::RowWriter;
+    use quorate_format::revision::Revision;
+    use quorate_proto::etcdserverpb::{HashKvResponse, SnapshotResponse};
+    use sha2::{Digest, Sha256};
+    use tokio_util::sync::CancellationToken;
+    use tonic::service::Routes;
+    use tonic::transport::server::{Server, TcpIncoming};
+
+    use super::*;
+    use crate::take::{CompletedBackup, take, tests::spec};
+
+    /// Returns a snapshot with two keys at revision 4, compacted at revision 3.
+    fn snapshot_bytes() -> Vec<u8> {
+        let mut rows = RowWriter::create(std::io::Cursor::new(Vec::new())).unwrap();
+        for (main, key) in [(2, b'a'), (3, b'b'), (4, b'a')] {
+            rows.put("key", &Revision::new(main, 0).to_bytes(), &[0x0a, 1, key]).unwrap();
         }
-        Err(status) => Err(Error::Hash { endpoint: endpoint.to_owned(), status: Box::new(status) }),
+        rows.put("meta", b"finishedCompactRev", &Revision::new(3, 0).to_bytes()).unwrap();
+        let database = rows.finish().unwrap().0.into_inner();
+        [&database[..], &Sha256::digest(&database)[..]].concat()
+    }
+
+    fn grpc_response(message: &impl Message) -> Response {
+        let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
+        let body = [&[0][..], &length, &message.encode_to_vec()].concat();
+        ([("content-type", "application/grpc"), ("grpc-status", "0")], body).into_response()
+    }
+
+    /// Backs up a mock member of this size. Without `hash`, the member has compacted the snapshot's revision. Also
+    /// returns the method and the timeout of each RPC.
+    async fn back_up(db_size: i64, hash: Option<HashKvResponse>) -> (Result<CompletedBackup, Error>, Vec<String>) {
+        let calls = Arc::new(Mutex::new(Vec::new()));
+        let log = calls.clone();
+        let respond = move |uri: Uri, headers: HeaderMap| {
+            let method = uri.path().rsplit('/').next().unwrap();
+            let timeout = headers.get("grpc-timeout").map_or("", |timeout| timeout.to_str().unwrap());
+            log.lock().push(format!("{method}{timeout}"));
+            let header = Some(ResponseHeader { cluster_id: 7, ..ResponseHeader::default() });
+            let db_size_in_use = if db_size == i64::MAX { db_size } else { 0 };
+            std::future::ready(match (method, &hash) {
+                ("Status", _) => {
+                    grpc_response(&StatusResponse { header, leader: 1, db_size, db_size_in_use, ..Default::default() })
+                }
+                ("Snapshot", _) => {
+                    grpc_response(&SnapshotResponse { blob: snapshot_bytes().into(), ..Default::default() })
+                }
+                (_, Some(hash)) => grpc_response(hash),
+                (_, None) => Status::out_of_range("etcdserver: mvcc: required revision has been compacted").into_http(),
+            })
+        };
+        let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let endpoints = vec![format!("http://{}", incoming.local_addr().unwrap())];
+        let routes = Routes::from(axum::Router::new().fallback(respond));
+        tokio::spawn(Server::builder().add_routes(routes).serve_with_incoming(incoming));
+        let (members, spool) = (ClusterAccess { endpoints, ..ClusterAccess::default() }, tempfile::tempdir().unwrap());
+        let result = take(&InMemory::new(), &spec(&members, spool.path()), &CancellationToken::new()).await;
+        let calls = calls.lock().clone();
+        (result, calls)
+    }
+
+    #[tokio::test]
+    async fn compaction_during_download_keeps_snapshot_with_its_own_hash() {
+        let (backup, calls) = back_up(8 << 30, None).await;
+        let CompletedBackup { manifest, warning, .. } = backup.unwrap();
+        assert_eq!(calls, ["Status", "Snapshot", "HashKV1419000m"]);
+        assert_eq!(warning.as_deref(), Some(HASH_NOT_COMPARED));
+        let mut expected = quorate_format::hash_kv::Hasher::new(-1, 4);
+        for (main, key) in [(3, b'b'), (4, b'a')] {
+            let bytes = Revision::new(main, 0).to_bytes();
+            let parsed = quorate_format::revision::RevisionKey::parse(&bytes).unwrap();
+            expected.row(parsed, &bytes, &[0x0a, 1, key], |_| true);
+        }
+        assert_eq!(manifest.hash, KvHash { hash: expected.finish(), revision: 4, compact_revision: 3 });
+
+        let response = |hash, compact_revision| Some(HashKvResponse { hash, compact_revision, ..Default::default() });
+        let compared = back_up(0, response(expected.finish(), 3)).await.0.unwrap();
+        assert_eq!((compared.manifest.hash, compared.warning), (manifest.hash, None));
+        assert_eq!(back_up(0, response(1, 3)).await.0.unwrap_err().reason(), Reason::HashMismatch);
+        // The member has only the hash from before the snapshot's compaction.
+        let cached = back_up(0, response(1, 2)).await.0.unwrap();
+        assert_eq!((cached.manifest.hash, cached.warning), (manifest.hash, warning));
+    }
+
+    #[tokio::test]
+    async fn small_spool_fails_before_download() {
+        let (backup, calls) = back_up(i64::MAX, None).await;
+        assert_eq!((backup.unwrap_err().reason(), calls), (Reason::NoSpace, vec!["Status".to_owned()]));
     }
 }
