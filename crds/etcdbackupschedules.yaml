@@ -517,7 +517,7 @@ spec:
                   spoolSize:
                     description: |-
                       Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
-                      set.
+                      set. By default, an emptyDir has no limit, and a PVC has 8Gi, doubled until the snapshot fits.
                     maxLength: 32
                     minLength: 1
                     nullable: true

@@ -87,6 +87,7 @@ disasterRecovery:
   pvc:
     existingClaim: ""
     subPath: ""
+    # Must hold the kept backups and one more.
     size: 2Gi
     # A PVC that exists keeps its class and access modes. "-" disables dynamic provisioning.
     storageClassName: ""
@@ -174,6 +175,7 @@ persistence:
   # "-" disables dynamic provisioning.
   storageClass: ""
   accessModes: [ReadWriteOnce]
+  # A restore needs about three times the database size.
   size: 8Gi
   selector: {}
   annotations: {}

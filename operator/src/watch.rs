@@ -27,6 +27,7 @@ use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::SecretCache;
+use crate::reconcile::schedule::DrillHashes;
 use crate::reconcile::user::UserSecrets;
 use crate::reconcile::{self, AuthChecks, Context, Error, RETRY_INTERVAL, UpdateGate};
 use crate::serve::{Health, Readiness};
@@ -208,6 +209,7 @@ fn new_context(
         metrics,
         unwatched: Unwatched::default(),
         auth: AuthChecks::default(),
+        drill_hashes: DrillHashes::default(),
         user_secrets: UserSecrets::default(),
     }
 }

@@ -50,7 +50,7 @@ pub async fn ensure_all(
         refusals.record(pv::reconcile(client, namespace, world, member).await)?;
         refusals.record(annotate_expansion(client, world, member).await)?;
         if pods::needs_pvc(world, member) {
-            let pvc = desired::volume::pvc(&world.cluster, &member.object);
+            let pvc = desired::volume::pvc_for_source(&world.cluster, &member.object, &world.bootstrap_source);
             let what = format!("the PVC of {}, built from spec.storage", member.name());
             refusals.record_for(&what, ensure(client, namespace, &pvc).await)?;
         }

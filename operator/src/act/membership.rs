@@ -10,7 +10,7 @@ use super::objects::{delete, ignore_gone, resize_patch};
 use crate::crd::label;
 use crate::crd::member::{Begins, Leaves};
 use crate::crd::v1alpha1::EtcdMember;
-use crate::desired::name;
+use crate::desired::{database, name};
 use crate::etcd_client;
 use crate::observe::ClusterView;
 use crate::observe::members::probe::Connections;
@@ -74,7 +74,12 @@ pub async fn execute(
         Step::Defragment { id, .. } => client_of(*id, connections)?.defragment().await?,
         Step::Compact { revision } => leader_client(view, connections)?.compact(*revision).await?,
         Step::DisarmAlarm { id } => leader_client(view, connections)?.disarm_nospace(*id).await?,
-        Step::FinalizeTakeover => leader_client(view, connections)?.finalize_takeover().await?,
+        Step::FinalizeTakeover => {
+            // The members compare their data first.
+            let sizes = view.iter().flat_map(|view| view.statuses.values()).map(|status| status.database_bytes);
+            let read_time = database::read_time(sizes.max().unwrap_or_default() as f64);
+            leader_client(view, connections)?.finalize_takeover(read_time).await?;
+        }
         Step::TransferLeadership { to, .. } => leader_client(view, connections)?.move_leader(*to).await?,
         Step::DeletePod { pod, uid } => {
             delete::<Pod>(client, namespace, pod, uid).await?;

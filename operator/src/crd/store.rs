@@ -183,7 +183,7 @@ pub struct Worker {
     pub resources: ResourceRequirements,
 
     /// Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
-    /// set.
+    /// set. By default, an emptyDir has no limit, and a PVC has 8Gi, doubled until the snapshot fits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         with = "Option<String>",

@@ -6,12 +6,13 @@
 //! - [`backup`]: everything that runs `quorate-backup`.
 //! - [`inherited`]: the user's labels on PVCs and Secrets. [`requested_storage`]: PVCs that an edit has outdated.
 //! - [`name`]: object names and URLs.
-//! - [`quantity`]: Kubernetes quantities.
+//! - [`quantity`]: Kubernetes quantities. [`database`]: sizes and times that depend on the data.
 //! - [`platform`]: operator-wide pod settings.
 //! - [`defaults`]: the fingerprint of the operator's defaults.
 
 pub mod auth;
 pub mod backup;
+pub mod database;
 pub mod defaults;
 pub mod flags;
 pub mod inherited;
@@ -595,7 +596,7 @@ mod tests {
         // anti-affinity, so it may share a node with a member that the restore replaces.
         assert_eq!(fetch_pod["metadata"]["labels"][label::CLUSTER], Value::Null);
         assert_eq!(fetch_pod["spec"]["affinity"], json!({}));
-        let pvc = volume::pvc_for_restore(&restore, &cluster, &first).unwrap();
+        let pvc = volume::pvc_for_restore(&restore, &cluster, &first, &BootstrapSource::Empty).unwrap();
         assert_eq!(fetch_pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"], json!(pvc.name_any()));
         assert!(volume::is_owned_by_restore(&pvc) && !volume::is_owned_by_restore(&volume::pvc(&cluster, &first)));
     }

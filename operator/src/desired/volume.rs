@@ -7,12 +7,18 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Resource, ResourceExt};
 
-use super::{flags, inherited, member, name, quantity, requested_storage};
+use super::backup::origin::BootstrapSource;
+use super::{database, flags, inherited, member, name, quantity, requested_storage};
 use crate::crd::label;
+use crate::crd::member::Begins;
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdMember, EtcdRestore};
 
 const MIB: f64 = 1_048_576.0;
+/// A file system's own data and reserved blocks take up to a tenth of what it offers.
+pub const FILE_SYSTEM_FACTOR: f64 = 1.1;
+/// What `quorate-backup restore` needs besides two copies of the snapshot.
+const RESTORE_RESERVE_BYTES: f64 = 160.0 * MIB;
 
 /// Returns a PVC's owner references: the EtcdCluster if `reclaim.onDelete` is `Delete`. Otherwise there are none, so
 /// the PVC outlives its member and the cluster.
@@ -38,8 +44,9 @@ pub fn pvc_for_restore(
     restore: &EtcdRestore,
     cluster: &EtcdCluster,
     member: &EtcdMember,
+    source: &BootstrapSource,
 ) -> Option<PersistentVolumeClaim> {
-    let mut pvc = pvc(cluster, member);
+    let mut pvc = pvc_for_source(cluster, member, source);
     pvc.labels_mut().insert(label::RESTORE.to_owned(), name::shortened(&restore.name_any(), name::MAX_LABEL_LEN));
     pvc.metadata.owner_references = Some(restore.owner_ref(&()).into_iter().collect());
     (cluster.spec.storage.medium == Medium::Disk).then_some(pvc)
@@ -91,6 +98,21 @@ pub fn annotations(cluster: &EtcdCluster, member: &EtcdMember) -> BTreeMap<Strin
 }
 
 pub fn pvc(cluster: &EtcdCluster, member: &EtcdMember) -> PersistentVolumeClaim {
+    pvc_for_source(cluster, member, &BootstrapSource::Empty)
+}
+
+/// Returns the size that the member needs to restore its backup. That can be more than the volumes that held the data.
+fn size_for_restore(cluster: &EtcdCluster, member: &EtcdMember, source: &BootstrapSource) -> Option<Quantity> {
+    let (BootstrapSource::Backup(source), Begins::Forming) = (source, member.spec.begins) else { return None };
+    // A backup that is chosen from the store probably resembles the data that it replaces.
+    let bytes = source.snapshot_bytes.unwrap_or_else(|| database::snapshot_bytes(cluster));
+    (bytes > 0.0).then(|| quantity::from_bytes((FILE_SYSTEM_FACTOR * (2.0 * bytes + RESTORE_RESERVE_BYTES)).floor()))
+}
+
+/// Like [`pvc`], but a first member's PVC is large enough to restore `source`.
+pub fn pvc_for_source(cluster: &EtcdCluster, member: &EtcdMember, source: &BootstrapSource) -> PersistentVolumeClaim {
+    let sizes = size_for_restore(cluster, member, source).into_iter().chain([size(cluster)]);
+    let size = quantity::largest(sizes).unwrap_or_else(|| size(cluster));
     let storage = &cluster.spec.storage;
     let mut labels = member::labels(&cluster.name_any(), &member.name_any());
     labels.remove(INSTANCE_LABEL);
@@ -109,11 +131,43 @@ pub fn pvc(cluster: &EtcdCluster, member: &EtcdMember) -> PersistentVolumeClaim 
             access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
             storage_class_name: storage.storage_class_name.clone(),
             resources: Some(VolumeResourceRequirements {
-                requests: Some(BTreeMap::from([("storage".to_owned(), size(cluster))])),
+                requests: Some(BTreeMap::from([("storage".to_owned(), size)])),
                 limits: None,
             }),
             ..PersistentVolumeClaimSpec::default()
         }),
         status: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::crd::tls::Mode;
+    use crate::desired::backup::origin::RestoreSource;
+
+    #[test]
+    fn only_first_member_gets_pvc_that_fits_the_restore() {
+        for case @ (backup_size, cluster_size, expected) in [
+            (Some("10.0Gi"), None, "22704Mi"),
+            (Some("1.0Gi"), Some("8192Mi"), "16Gi"),
+            (None, Some("8192Mi"), "22704Mi"),
+            (None, None, "16Gi"),
+        ] {
+            let (spec, status) = (json!({"storage": {"size": "16Gi"}}), json!({"databaseSize": cluster_size}));
+            let cluster: EtcdCluster = from_value(json!({"metadata": {}, "spec": spec, "status": status})).unwrap();
+            let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}});
+            let status = json!({"id": "b", "finished": "2026-11-28T05:00:00Z", "databaseSize": backup_size});
+            let backup = from_value(json!({"metadata": {}, "spec": spec, "status": status})).unwrap();
+            let origin = from_value(json!({"backupName": "b"})).unwrap();
+            let source = RestoreSource::from_origin(&origin, &cluster, Some(&backup)).unwrap();
+            let source = BootstrapSource::Backup(Box::new(source));
+            let sizes = [member::first(&cluster, "a"), member::joining(&cluster, "b", Mode::Auto)].map(|member| {
+                json!(pvc_for_source(&cluster, &member, &source))["spec"]["resources"]["requests"]["storage"].clone()
+            });
+            assert_eq!(sizes, [expected, "16Gi"], "{case:?}");
+        }
     }
 }

@@ -31,7 +31,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for RPCs that go through Raft. It exceeds etcd's own request timeout, which is 7 s with the default election
 /// timeout.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for RPCs that scan or rewrite the whole database. The member continues the work after it expires.
+/// Timeout for RPCs that scan or rewrite the whole database. A member continues a compaction or a defragmentation after
+/// it expires. RPCs whose result is needed get `read_time` on top, which depends on the database size.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -152,13 +153,14 @@ impl Client {
 
     /// Returns HashKV at `revision`. The hash depends on the compact revision, so this first compacts to `compacted` if
     /// necessary.
-    pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<i64, Error> {
-        let hash_at = |revision| self.call(MAINTENANCE_TIMEOUT, HashKvRequest { revision });
+    pub async fn hash_kv(&self, revision: i64, compacted: i64, read_time: Duration) -> Result<i64, Error> {
+        let timeout = MAINTENANCE_TIMEOUT + read_time;
+        let hash_at = |revision| self.call(timeout, HashKvRequest { revision });
         let response = hash_at(revision).await?;
         if response.compact_revision >= compacted {
             return Ok(response.hash.into());
         }
-        self.compact(compacted).await?;
+        self.call(timeout, CompactionRequest { revision: compacted, physical: true }).await?;
         // For the revision of the last compaction, the member would return the hash from before the compaction. 0 makes
         // it compute the hash of the current revision.
         Ok(hash_at(if compacted == revision { 0 } else { revision }).await?.hash.into())
@@ -190,8 +192,8 @@ impl Client {
         self.read_if_implemented(takeover::StatusRequest {}).await
     }
 
-    pub async fn finalize_takeover(&self) -> Result<(), Error> {
-        self.call(MAINTENANCE_TIMEOUT, FinalizeRequest {}).await.map(drop)
+    pub async fn finalize_takeover(&self, read_time: Duration) -> Result<(), Error> {
+        self.call(MAINTENANCE_TIMEOUT + read_time, FinalizeRequest {}).await.map(drop)
     }
 
     /// Returns the quotas, user limits and leader priorities, or `None` if the member lacks that service.

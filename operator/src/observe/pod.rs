@@ -3,6 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_backup_report::shortage;
 use quorate_format::secret;
 
 use super::job;
@@ -51,6 +52,13 @@ pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
 pub fn unready_since(pod: &Pod) -> Option<Timestamp> {
     let ready = condition(pod, "Ready")?;
     (ready.status != "True").then(|| ready.last_transition_time.as_ref().map(|time| time.0))?
+}
+
+/// Returns when the server started, if it runs and its kubelet reports it as unready. The kubelet of a lost node
+/// reports nothing, so that only the pod becomes unready.
+pub fn unready_server_start(pod: &Pod) -> Option<Timestamp> {
+    let status = container(pod).filter(|status| !status.ready)?;
+    Some(status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0)
 }
 
 /// Returns since when the pod has been unschedulable because its PV is tied to a node that can't run it. That node may
@@ -129,6 +137,11 @@ pub fn is_disk_full(pod: &Pod) -> bool {
     !is_running(pod)
         && (last_exit_message(pod).is_some_and(|output| reports_disk_full(&output))
             || fetch_failure().is_some_and(|failure| failure.reason == "NoSpace"))
+}
+
+/// Returns by how many bytes the volume is too small for the member's initial data.
+pub fn missing_bytes(pod: &Pod) -> Option<u64> {
+    shortage::missing_bytes(&job::parse_failure(&fetch_message(pod)?)?.message)
 }
 
 /// Returns whether a termination message reports ENOSPC. Go and Rust capitalize that error differently.

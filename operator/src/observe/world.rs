@@ -22,7 +22,7 @@ use crate::crd::storage::{Medium, Policy};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus, EtcdMember};
 use crate::desired::backup::origin::BootstrapSource;
 use crate::desired::platform::Platform;
-use crate::desired::volume;
+use crate::desired::{database, volume};
 
 /// A PVC that is pending for longer than this is reported in the status.
 const PROVISIONING_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
@@ -187,6 +187,12 @@ impl World {
 
     pub fn restore_warning(&self) -> Option<String> {
         Some(self.restore_report()?.get("warning")?.as_str()?.to_owned())
+    }
+
+    /// Returns how long a member may need to read or receive the database.
+    pub fn database_read_time(&self) -> SignedDuration {
+        let reported = self.etcd.view().and_then(|view| view.statuses.values().map(|one| one.database_bytes).max());
+        database::read_time(reported.unwrap_or_default() as f64).try_into().unwrap_or_default()
     }
 
     pub fn has_volumes(&self) -> bool {

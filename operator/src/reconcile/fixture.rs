@@ -97,6 +97,7 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         metrics: Arc::default(),
         unwatched: Unwatched::default(),
         auth: AuthChecks::default(),
+        drill_hashes: super::schedule::DrillHashes::default(),
         user_secrets: Default::default(),
     })
 }

@@ -100,6 +100,7 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     pub unwatched: Unwatched,
     pub auth: AuthChecks,
+    pub drill_hashes: schedule::DrillHashes,
     pub user_secrets: user::UserSecrets,
 }
 
@@ -110,6 +111,7 @@ impl Context {
         self.secrets.retain(&clusters);
         self.metrics.retain(&clusters);
         self.auth.retain(&clusters);
+        self.drill_hashes.retain(&clusters);
         self.update_gate.retain(&clusters);
         self.user_secrets.retain(&uids(&self.caches.users));
         let schedules: HashSet<String> = uids(&self.schedules);

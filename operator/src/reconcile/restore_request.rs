@@ -18,7 +18,7 @@ use crate::crd::restore::Phase;
 use crate::crd::storage::Medium;
 use crate::crd::v1alpha1::Origin;
 use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore, EtcdRestoreStatus};
-use crate::desired::backup::origin::{MissingSource, RestoreSource};
+use crate::desired::backup::origin::{BootstrapSource, MissingSource, RestoreSource};
 use crate::desired::backup::{job, origin};
 use crate::desired::{member, name, volume};
 use crate::observe::{Member, cache, source};
@@ -165,7 +165,8 @@ async fn start_fetch(
 ) -> kube::Result<()> {
     let namespace = restore.namespace().unwrap_or_default();
     let member = member::first_for_restore(cluster, &restore.uid().unwrap_or_default());
-    if let Some(pvc) = volume::pvc_for_restore(restore, cluster, &member) {
+    let from = BootstrapSource::Backup(Box::new(source.clone()));
+    if let Some(pvc) = volume::pvc_for_restore(restore, cluster, &member, &from) {
         act::ensure(&context.client, &namespace, &pvc).await?;
     }
     let job = job::fetch(restore, cluster, &member, source, &context.worker_image);

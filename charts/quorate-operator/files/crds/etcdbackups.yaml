@@ -415,7 +415,7 @@ spec:
                   spoolSize:
                     description: |-
                       Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
-                      set.
+                      set. By default, an emptyDir has no limit, and a PVC has 8Gi, doubled until the snapshot fits.
                     maxLength: 32
                     minLength: 1
                     nullable: true
@@ -537,7 +537,7 @@ spec:
                 nullable: true
                 type: integer
               hashKv:
-                description: HashKV at `revision`, which is the same for the member and the snapshot.
+                description: HashKV of the snapshot at `revision`. It matched the member's, unless `message` says otherwise.
                 format: int64
                 nullable: true
                 type: integer

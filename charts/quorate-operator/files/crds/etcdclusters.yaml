@@ -570,7 +570,7 @@ spec:
                           spoolSize:
                             description: |-
                               Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
-                              set.
+                              set. By default, an emptyDir has no limit, and a PVC has 8Gi, doubled until the snapshot fits.
                             maxLength: 32
                             minLength: 1
                             nullable: true
@@ -817,7 +817,7 @@ spec:
                           spoolSize:
                             description: |-
                               Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
-                              set.
+                              set. By default, an emptyDir has no limit, and a PVC has 8Gi, doubled until the snapshot fits.
                             maxLength: 32
                             minLength: 1
                             nullable: true
@@ -1241,7 +1241,7 @@ spec:
                           spoolSize:
                             description: |-
                               Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
-                              set.
+                              set. By default, an emptyDir has no limit, and a PVC has 8Gi, doubled until the snapshot fits.
                             maxLength: 32
                             minLength: 1
                             nullable: true
@@ -4780,7 +4780,9 @@ spec:
                     type: integer
                   memberUnreachableAfterSeconds:
                     default: 300
-                    description: Seconds after which an unreachable member counts as failed.
+                    description: |-
+                      Seconds after which an unreachable member counts as failed. A server that is starting gets one more second per
+                      10 MiB of database.
                     format: int64
                     maximum: 86400.0
                     minimum: 10.0

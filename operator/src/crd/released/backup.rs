@@ -123,7 +123,7 @@ pub struct EtcdBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
 
-    /// HashKV at `revision`, which is the same for the member and the snapshot.
+    /// HashKV of the snapshot at `revision`. It matched the member's, unless `message` says otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_kv: Option<i64>,
 

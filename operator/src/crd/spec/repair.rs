@@ -13,7 +13,8 @@ pub struct Repair {
     #[serde(default)]
     pub auto: Auto,
 
-    /// Seconds after which an unreachable member counts as failed.
+    /// Seconds after which an unreachable member counts as failed. A server that is starting gets one more second per
+    /// 10 MiB of database.
     #[serde(default = "unreachable_after")]
     #[schemars(range(min = 10, max = 86400))]
     pub member_unreachable_after_seconds: i64,

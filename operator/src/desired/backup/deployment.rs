@@ -13,9 +13,9 @@ use super::{job, origin};
 use crate::crd::label;
 use crate::crd::schedule::Recorder;
 use crate::crd::store::Worker;
-use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster, EtcdMember};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember};
 use crate::desired::pod::probe;
-use crate::desired::{name, owned_by};
+use crate::desired::{database, name, owned_by};
 
 /// Port on which the PITR recorder and the migration mirror serve their status.
 pub const STATUS_PORT: u16 = 8081;
@@ -33,11 +33,14 @@ pub fn mirror_name(cluster: &str) -> String {
 }
 
 /// Returns the Deployment of the PITR recorder, which continuously uploads a cluster's changes.
+///
+/// The `newest` backup determines the spool's size. The size in the cluster's status changes too often.
 pub fn recorder(
     schedule: &EtcdBackupSchedule,
     recorder: &Recorder,
     cluster: &EtcdCluster,
     lineage: job::Lineage<'_>,
+    newest: Option<&EtcdBackup>,
     image: &str,
 ) -> Deployment {
     let spec = &schedule.spec;
@@ -51,7 +54,7 @@ pub fn recorder(
     command.identity(spec.encryption.as_ref());
     command.flag("interval-ms", recorder.interval_ms);
     // Password hashes come from snapshots. Recorders of earlier releases reject `--spool`.
-    command.spool(&spec.worker);
+    command.spool(&spec.worker, newest.and_then(database::backup_bytes).unwrap_or_default());
     command.variable("TMPDIR", worker::SPOOL_DIR.to_owned());
     let labels = worker::labels(label::SCHEDULE, &schedule.name_any());
     deployment(command, &spec.worker, owned_by(schedule, recorder_name(&schedule.name_any()), labels), image)

@@ -17,7 +17,7 @@ use crate::crd::store::Worker;
 use crate::crd::undo::{ExpiredLeases, LiveLeases, Newer, Undo};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore};
 use crate::desired::auth::RootAccess;
-use crate::desired::{member, name, owned_by, pod};
+use crate::desired::{database, member, name, owned_by, pod};
 
 /// How long a finished Job and its pods' logs are retained.
 const TTL_SECONDS: i32 = 24 * 3600;
@@ -102,7 +102,7 @@ pub fn take(
     command.store(&spec.store, &namespace, &spec.cluster_name);
     command.recipients(spec.encryption.as_ref());
     command.identity(spec.encryption.as_ref());
-    command.spool(&spec.worker);
+    command.spool(&spec.worker, database::snapshot_bytes(cluster));
     command.flag("spool", worker::SPOOL_DIR);
     command.flag("compression", if spec.compression == Compression::Zstd { "zstd" } else { "none" });
     if let Some(Retention { keep_last, keep_for }) = retention {
@@ -217,7 +217,9 @@ pub fn undo(
     };
     command.arguments.push(mode.to_owned());
     add_endpoints(&mut command, cluster, members);
-    command.spool(&source.worker);
+    // The values under the prefix are spooled next to the snapshot.
+    let snapshot_bytes = source.snapshot_bytes.unwrap_or_else(|| database::snapshot_bytes(cluster));
+    command.spool(&source.worker, 2.0 * snapshot_bytes);
     command.flag("spool", worker::SPOOL_DIR);
     let metadata = job_metadata(restore, stage.job_name(&restore.name_any()), label::RESTORE);
     job(command, &source.worker, metadata, image, retries, FETCH_DEADLINE_SECONDS)

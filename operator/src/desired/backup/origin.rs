@@ -11,6 +11,7 @@ use crate::crd::bootstrap::Migrate;
 use crate::crd::store::{Encryption, Store, Worker};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupStatus, EtcdCluster, EtcdMember, EtcdRestore, Origin};
 use crate::desired::auth::RootAccess;
+use crate::desired::database;
 use crate::desired::pod::{DATA_MOUNT, cluster_state_env};
 
 const SOURCE_TLS_DIR: &str = "/etc/quorate/other-tls";
@@ -34,6 +35,8 @@ pub struct RestoreSource {
     /// Name of a snapshot file to restore in place of a backup.
     pub snapshot: Option<String>,
     pub bump_revision: i64,
+    /// Size of the snapshot, if an EtcdBackup reports it.
+    pub snapshot_bytes: Option<f64>,
     pub worker: Worker,
 }
 
@@ -94,6 +97,7 @@ pub fn save_backup(backup: &EtcdBackup) -> Option<String> {
         phase: status.phase,
         id: status.id.clone(),
         finished: status.finished.clone(),
+        database_size: status.database_size.clone(),
         ..EtcdBackupStatus::default()
     });
     serde_json::to_string(&saved).ok()
@@ -153,6 +157,7 @@ impl RestoreSource {
             allows_empty: false,
             snapshot: origin.snapshot.clone(),
             bump_revision: origin.bump_revision,
+            snapshot_bytes: found.and_then(database::backup_bytes),
             worker: found
                 .into_iter()
                 .fold(origin.worker.clone(), |own, backup| with_identity(own, &backup.spec.worker)),

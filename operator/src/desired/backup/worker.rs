@@ -14,6 +14,7 @@ use crate::crd::auth::PASSWORD;
 use crate::crd::label;
 use crate::crd::store::{Encryption, S3, Store, Worker};
 use crate::desired::pod::{restricted, unprivileged, variable};
+use crate::desired::quantity;
 
 pub const CONTAINER: &str = "quorate-backup";
 /// The kubelet reads the container's termination message from this file.
@@ -130,8 +131,8 @@ impl BackupCommand {
         }
     }
 
-    /// Adds a temporary volume for a snapshot.
-    pub fn spool(&mut self, worker: &Worker) {
+    /// Adds a temporary volume for `bytes` of data, such as a snapshot.
+    pub fn spool(&mut self, worker: &Worker, bytes: f64) {
         let size = worker.spool_size.clone();
         let source = match &worker.spool_class {
             None => Volume {
@@ -139,7 +140,7 @@ impl BackupCommand {
                 ..Volume::default()
             },
             Some(class) => {
-                let size = size.unwrap_or_else(|| Quantity("8Gi".to_owned()));
+                let size = size.unwrap_or_else(|| default_spool_size(bytes));
                 let requests = BTreeMap::from([("storage".to_owned(), size)]);
                 let pvc = PersistentVolumeClaimSpec {
                     access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
@@ -269,6 +270,15 @@ impl BackupCommand {
     }
 }
 
+/// Returns a power of two, so that the recorder rarely restarts for a new size. The margin is for the file system, for
+/// growth, and for the files with which a backup computes its hash.
+fn default_spool_size(bytes: f64) -> Quantity {
+    const MIN_BYTES: u64 = 8 << 30;
+    const MARGIN_FACTOR: f64 = 1.25;
+    let needed = ((MARGIN_FACTOR * bytes) as u64).max(MIN_BYTES);
+    quantity::from_bytes(needed.checked_next_power_of_two().unwrap_or(needed) as f64)
+}
+
 /// Returns the custom S3 endpoint. The S3 client uses it verbatim, so with virtual-hosted style it must contain the
 /// bucket name.
 fn endpoint(s3: &S3) -> Option<String> {
@@ -317,4 +327,22 @@ pub fn labels(key: &str, name: &str) -> BTreeMap<String, String> {
         (key, &crate::desired::name::shortened(name, crate::desired::name::MAX_LABEL_LEN)),
     ];
     pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spool_pvc_grows_with_snapshot_unless_its_size_is_given() {
+        for (gib, given, expected) in
+            [(0, None, "8Gi"), (10, None, "16Gi"), (100, None, "128Gi"), (10, Some("9Gi"), "9Gi")]
+        {
+            let worker = serde_json::from_value(serde_json::json!({"spoolClass": "c", "spoolSize": given})).unwrap();
+            let mut command = BackupCommand::default();
+            command.spool(&worker, f64::from(gib) * f64::from(1 << 30));
+            let pvc = &serde_json::json!(command.volumes[0])["ephemeral"]["volumeClaimTemplate"];
+            assert_eq!(pvc["spec"]["resources"]["requests"]["storage"], expected);
+        }
+    }
 }

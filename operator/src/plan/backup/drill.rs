@@ -26,7 +26,7 @@ pub struct ObservedDrill<'a> {
     pub backup: Option<&'a EtcdBackup>,
     /// The temporary cluster of the current or previous drill.
     pub drill_cluster: Option<&'a EtcdCluster>,
-    /// HashKV of the restored cluster at the backup's revision, or the RPC error. `None` until the cluster is
+    /// HashKV of the restored cluster at the backup's revision, or why it is missing. `None` until the cluster is
     /// available.
     pub hash: Option<Result<i64, String>>,
     /// The last time at which a restore drill was due.
@@ -116,7 +116,10 @@ fn run(observed: &ObservedDrill<'_>, status: RehearsalStatus, timeout: SignedDur
         let status_message = observed.drill_cluster.and_then(|cluster| cluster.status.as_ref()?.message.clone());
         let rpc_error = observed.hash.as_ref().and_then(|hash| hash.as_ref().err().cloned());
         let why = rpc_error.or(status_message).unwrap_or_else(|| "it has reported no status".to_owned());
-        let message = format!("the restored cluster doesn't serve after {} s: {why}", timeout.as_secs());
+        let message = format!(
+            "the restored cluster doesn't serve after {} s (spec.rehearsal.deadlineSeconds): {why}",
+            timeout.as_secs()
+        );
         return finish(status, RehearsalPhase::Failed, message);
     }
     let create = match (observed.drill_cluster, observed.cluster) {

@@ -299,8 +299,10 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> Back
     let namespace = observed.backup.namespace().unwrap_or_default();
     let id = job::id(observed.backup);
     status.location = Some(worker::location(&spec.store, &namespace, &spec.cluster_name, &id));
-    let (backup, catalogue, prune_message) = match report(&observed.backup_job) {
-        Some(Ok(Report { backup: Some(backup), catalogue, prune_message, .. })) => (backup, catalogue, prune_message),
+    let (backup, catalogue, warning, prune_message) = match report(&observed.backup_job) {
+        Some(Ok(Report { backup: Some(backup), catalogue, warning, prune_message, .. })) => {
+            (backup, catalogue, warning, prune_message)
+        }
         unusable => {
             let why = match unusable {
                 None => "its pod was deleted before the operator could read the details".to_owned(),
@@ -329,7 +331,9 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> Back
     status.finished = Some(Time(backup.finished));
     status.duration_seconds = status.started.as_ref().map(|at| backup.finished.duration_since(at.0).as_secs().max(0));
     let problem = prune_message.map(|why| format!("; old backups could not be deleted: {why}")).unwrap_or_default();
-    let message = format!("all data up to revision {} is in the store, and was read back{problem}", backup.revision);
+    let warning = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
+    let message =
+        format!("all data up to revision {} is in the store, and was read back{warning}{problem}", backup.revision);
     set_phase(observed, status, Phase::Completed, "Completed", message)
 }
 
@@ -406,7 +410,8 @@ mod tests {
         let time = "2026-11-28T05:00:12Z";
         let report = json!({"backup": {"id": "b", "clusterId": "c1", "revision": 7, "compactRevision": -1, "keys": 6,
             "databaseBytes": 20480, "storedBytes": 900, "sha256": "ab", "etcdVersion": "3.7.3", "started": time,
-            "taken": time, "finished": time, "hash": {"hash": 5, "revision": 7, "compactRevision": -1}}});
+            "taken": time, "finished": time, "hash": {"hash": 5, "revision": 7, "compactRevision": -1}},
+            "warning": "not compared"});
         let running = backup(json!({"status": started.status}));
         let completed =
             decide(&running, |observed| observed.backup_job = JobOutcome::Succeeded(Some(report.clone()))).status;
@@ -417,6 +422,7 @@ mod tests {
         assert_eq!((completed.duration_seconds, completed.stored_size.as_deref()), (Some(2), Some("900")));
         assert_eq!(completed.location.as_deref(), Some("s3://c/ns/a/backups/20261128T050000Z-4f3a9c1e"));
         assert_eq!(completed.conditions[0].status, "True");
+        assert!(completed.message.as_ref().unwrap().ends_with("; not compared"));
         // Kubernetes deletes the Job later, which must not change the result.
         let again = decide(&backup(json!({"status": completed})), |_| {});
         assert_eq!((again.action, again.status), (BackupAction::Nothing, completed));

@@ -53,6 +53,7 @@ fn next_unguarded(world: &World) -> Decision {
         update::start_if_image_missing,
         replace::delete_terminated_pod,
         rolling_update::restart_stuck_pod,
+        quota::fit_initial_data,
     ];
     if let Some(decision) = steps.iter().find_map(|step| step(world)) {
         return decision;

@@ -97,16 +97,23 @@ pub fn starting(world: &World) -> impl Iterator<Item = &Member> {
 
 /// Returns whether the member is starting, or will start once its old pod has terminated.
 pub fn is_starting(world: &World, member: &Member) -> bool {
-    // A pod counts as starting for at most `memberUnreachableAfterSeconds`.
-    let timeout = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
     let comes_back = || world.has_volumes() && (member.has_live_pvc() || member.retained_pv().is_some());
     match &member.pod {
         Some(pod) if pod::is_terminating(pod) => !pod::is_on_dead_node(pod, world.now) && comes_back(),
-        Some(pod) => pod::is_starting(pod, world.now, timeout),
+        Some(pod) => pod::is_starting(pod, world.now, unready_timeout(world, pod)),
         // The member will also start if its PVC is gone but its PV was retained, because the operator recreates the
         // PVC.
         None => wants_pod(world, member) || member.pvc.is_none() && member.retained_pv().is_some(),
     }
+}
+
+/// Returns how long a pod may be unready: `memberUnreachableAfterSeconds`, and more if its server has started recently
+/// and may be reading or receiving a large database.
+pub fn unready_timeout(world: &World, pod: &Pod) -> SignedDuration {
+    let timeout = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
+    let extended = timeout + world.database_read_time();
+    let is_recent = pod::unready_server_start(pod).is_some_and(|start| world.now.duration_since(start) <= extended);
+    if is_recent { extended } else { timeout }
 }
 
 /// Returns whether the certificate files in the pod may be older than the Secrets.

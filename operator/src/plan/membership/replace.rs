@@ -1,10 +1,10 @@
 //! Replaces permanently failed members. This requires evidence of the failure, and a quorum without the member.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_format::exit;
 
-use super::quorum_rules;
+use super::{pods, quorum_rules};
 use crate::crd::condition::Reason;
 use crate::crd::member::{Begins, Leaves};
 use crate::crd::repair::Auto;
@@ -115,7 +115,7 @@ fn diagnose(world: &World, view: &ClusterView, member: &Member, entry: &MemberEn
     if let Some(message) = pod::current_exit_message(pod).filter(|message| reports_data_loss(message)) {
         return Some(MemberFailure::DataLost(pod::last_line(&message)));
     }
-    let timeout = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
+    let timeout = pods::unready_timeout(world, pod);
     let (since, what) = if has_joined && let Some(since) = pod::pv_affinity_conflict_since(pod) {
         (since, "the node with its PV has accepted no pods")
     } else {
@@ -189,6 +189,25 @@ mod tests {
         assert_allowed_by(replaces, &[PodUnready(2), HourLater], &[Down(2)]);
         assert_blocked_by(replaces, &[PodUnready(2), HourLater, Down(2)], &[Repair(Auto::DataLoss)]);
         assert!(!replaces(&world_with(&[PodStuck(2), HourLater, Down(2)])));
+    }
+
+    #[test]
+    fn starting_member_gets_time_for_its_database_unless_its_node_is_lost() {
+        // The kubelet of a lost node last reported the container as ready.
+        for case @ (gib, uptime_s, is_node_lost, unready_s, is_replaced) in [
+            (0, 0, false, 301, true),
+            (8, 0, false, 1100, false),
+            (8, 0, false, 1120, true),
+            (8, 0, true, 301, true),
+            (8, 3600, false, 301, true),
+        ] {
+            let mut world = world_with(&[Down(2)]);
+            status_mut(&mut world, 0).database_bytes = gib << 30;
+            let started = Time(world.now - jiff::SignedDuration::from_secs(uptime_s));
+            set_unready(&mut world, 2, json!({"ready": is_node_lost, "state": {"running": {"startedAt": started}}}));
+            world.now += jiff::SignedDuration::from_secs(unready_s);
+            assert_eq!(has_step(mark_failed_member)(&world), is_replaced, "{case:?}");
+        }
     }
 
     #[test]

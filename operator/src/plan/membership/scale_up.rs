@@ -15,9 +15,6 @@ use crate::observe::{ClusterView, Member, World, job, pod};
 use crate::plan::step::{Decision, Step, Summary};
 use crate::plan::storage::deleted_pvc;
 
-/// Assumed snapshot transfer rate on a slow disk or network.
-const SNAPSHOT_BYTES_PER_SECOND: i64 = 10 << 20;
-
 /// Bootstraps a new cluster by creating its first EtcdMember.
 pub fn bootstrap(world: &World) -> Decision {
     let member = match (&world.restore, &world.bootstrap_source) {
@@ -133,9 +130,8 @@ pub fn add_learner(world: &World, view: &ClusterView) -> Option<Decision> {
 }
 
 /// Returns how long a learner may take to catch up. The timeout grows with the database size.
-fn learner_timeout(world: &World, view: &ClusterView) -> SignedDuration {
-    let bytes = view.statuses.values().map(|status| status.database_bytes).max().unwrap_or_default();
-    SignedDuration::from_secs(world.cluster.spec.repair.learner_timeout_seconds + bytes / SNAPSHOT_BYTES_PER_SECOND)
+fn learner_timeout(world: &World) -> SignedDuration {
+    SignedDuration::from_secs(world.cluster.spec.repair.learner_timeout_seconds) + world.database_read_time()
 }
 
 /// Promotes the learner, marks it for removal, or waits for it to catch up.
@@ -153,7 +149,7 @@ pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
     }
     if entry.name.is_empty() || !view.has_caught_up(entry.id) {
         let since = member.object.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        let timeout = learner_timeout(world, view);
+        let timeout = learner_timeout(world);
         let why = if since.is_some_and(|since| world.now.duration_since(since) > timeout) {
             Some(format!("it has not caught up within {} s, see spec.repair.learnerTimeoutSeconds", timeout.as_secs()))
         } else {

@@ -449,7 +449,8 @@ mod tests {
             match fetch {
                 FetchAction::Nothing => {}
                 FetchAction::Start => {
-                    let pvc = volume::pvc_for_restore(&self.object, &sim.cluster, &first).unwrap();
+                    let pvc =
+                        volume::pvc_for_restore(&self.object, &sim.cluster, &first, &world.bootstrap_source).unwrap();
                     sim.pvcs.insert(volume, pvc);
                     self.fetch = JobOutcome::Succeeded(None);
                 }

@@ -3,8 +3,10 @@
 use super::volume;
 use crate::crd::condition::Reason;
 use crate::crd::status::Phase;
+use crate::desired::backup::origin::BootstrapSource;
 use crate::desired::{flags, quantity, requested_storage};
-use crate::observe::{ClusterView, World};
+use crate::observe::{ClusterView, World, pod};
+use crate::plan::membership::replace;
 use crate::plan::step::{Decision, Step, Summary};
 
 /// The quota is raised when the data reaches this percentage of it.
@@ -15,11 +17,41 @@ pub fn next_quota(world: &World, view: &ClusterView) -> Option<i64> {
     let limit = max_quota(world)?;
     let current = flags::quota_bytes(&world.cluster, volume::min_size_bytes(world));
     let data = view.statuses.values().map(|status| status.in_use_bytes).max()?;
+    grown_quota(world, current, data, limit)
+}
+
+/// Doubles the quota until `data` bytes fit, up to `limit`. Returns `None` if it stays.
+fn grown_quota(world: &World, current: i64, data: i64, limit: i64) -> Option<i64> {
     let has_space = |quota: &i64| data.saturating_mul(100) < quota.saturating_mul(RAISE_THRESHOLD_PERCENT);
     let doubled = std::iter::successors(Some(current.max(1)), |quota| quota.checked_mul(2));
     let next = doubled.take_while(|quota| *quota < limit).find(has_space).unwrap_or(limit);
     let may_grow = world.cluster.spec.etcd.quota_backend_bytes.is_none() && world.has_volumes();
     (may_grow && !has_space(&current) && next > current).then_some(next)
+}
+
+/// Raises the quota of a new cluster whose initial data exceeds it, and restarts the first member while that still
+/// imports the data. Otherwise the first write would raise NOSPACE until all members have joined and restarted.
+pub fn fit_initial_data(world: &World) -> Option<Decision> {
+    // Without its source, the member would get no new pod.
+    let has_source = !matches!(world.bootstrap_source, BootstrapSource::Missing(_));
+    let [member] = &world.members[..] else { return None };
+    let pod =
+        member.pod.as_ref().filter(|pod| has_source && world.cluster_id().is_none() && !pod::is_terminating(pod))?;
+    // Only the pod that has fetched the data has this report, so the member restarts once.
+    let data = world.restore_report()?.get("databaseBytes")?.as_i64()?;
+    let capacity = volume::min_size_bytes(world)?;
+    let current = flags::quota_bytes(&world.cluster, Some(capacity));
+    let summary = |quota: i64| {
+        let (data, quota) = (quantity::format_bytes(data), quantity::format_bytes(quota));
+        Summary::new(Phase::Forming, Reason::Forming, format!("the data takes {data}, so the quota grows to {quota}"))
+    };
+    if flags::raised_quota(&world.cluster).is_some() {
+        return Some(summary(current).with_step(replace::delete_pod(pod)));
+    }
+    let declared = world.cluster.spec.storage.max_size.as_ref().and_then(quantity::bytes);
+    let limit = declared.map_or(capacity, |declared| declared.min(capacity)) as i64 / 2;
+    let bytes = grown_quota(world, current, data, limit).filter(|_| data >= current)?;
+    Some(summary(bytes).with_step(Step::RaiseQuota { bytes }))
 }
 
 /// Returns half of `storage.maxSize`, or the default quota of PVCs that are larger than the spec says, if that is more.
@@ -50,7 +82,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::crd::member::Begins;
+    use crate::observe::EtcdState;
     use crate::plan::fixture::guards::*;
+    use crate::plan::membership::pods;
+    use crate::plan::next;
 
     #[test]
     fn default_quota_is_raised_only_if_every_volume_has_space() {
@@ -63,5 +99,47 @@ mod tests {
             world.members[2].pvc.as_mut().unwrap().status = from_json(json!({"capacity": {"storage": "6Gi"}}));
         });
         assert_blocked_by(has_step(raise), &[filled], &[explicit, small, InMemory]);
+    }
+
+    /// Returns a new cluster with a PVC of 24 GiB, whose first member has just fetched this much data.
+    fn importing(gib: i64) -> World {
+        let mut world = world_with(&[Voters(1)]);
+        (world.cluster.status, world.etcd) = (None, EtcdState::NoMembers);
+        let member = &mut world.members[0];
+        member.object.spec.begins = Begins::Forming;
+        member.pvc.as_mut().unwrap().spec = from_json(json!({"resources": {"requests": {"storage": "24Gi"}}}));
+        member.pvc.as_mut().unwrap().status = None;
+        let report = json!({"restored": {"revision": 7, "databaseBytes": gib << 30}}).to_string();
+        let fetch = json!({"name": "quorate-backup", "state": {"terminated": {"exitCode": 0, "message": report}}});
+        member.pod.as_mut().unwrap().status = from_json(json!({"initContainerStatuses": [fetch]}));
+        world
+    }
+
+    #[test]
+    fn first_member_restarts_once_with_quota_for_restored_data() {
+        let mut world = importing(10);
+        let reconcile = |world: &mut World| {
+            let decision = next(world);
+            world.cluster.status = Some(crate::status::compute(world, &decision));
+            decision.step
+        };
+        assert_eq!(reconcile(&mut world), Some(Step::RaiseQuota { bytes: 12 << 30 }));
+        assert!(matches!(reconcile(&mut world), Some(Step::DeletePod { .. })));
+        let pod = pods::desired_pod(&world, &world.members[0]);
+        assert!(json!(pod).to_string().contains(&format!("--quota-backend-bytes={}", 12_i64 << 30)));
+        world.members[0].pod = Some(pod);
+        assert_eq!(reconcile(&mut world), None);
+        assert_eq!(crate::desired::volume::size(&world.cluster).0, "24Gi");
+        assert_eq!(world.cluster.status.unwrap().restored.unwrap().revision, 7);
+    }
+
+    #[test]
+    fn quota_for_restored_data_respects_spec() {
+        assert_eq!(fit_initial_data(&importing(1)), None);
+        let mut world = importing(10);
+        world.cluster.spec.storage.max_size = from_json(json!("22Gi"));
+        assert_eq!(fit_initial_data(&world).unwrap().step, Some(Step::RaiseQuota { bytes: 11 << 30 }));
+        world.cluster.spec.etcd.quota_backend_bytes = Some(2 << 30);
+        assert_eq!(fit_initial_data(&world), None);
     }
 }

@@ -10,6 +10,7 @@ use crate::crd::condition::Reason;
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired::quantity;
+use crate::desired::volume::FILE_SYSTEM_FACTOR;
 use crate::observe::{Alarm, ClusterView, EtcdState, Member, World, pod};
 use crate::plan::step::{Decision, Step, Summary};
 
@@ -101,7 +102,9 @@ fn desired_size(world: &World, quota: Option<i64>) -> Quantity {
         pvcs(world).filter(|pvc| !is_infeasible(pvc)).filter_map(requested).cloned().chain([storage.size.clone()]),
     );
     let more = present.as_ref().filter(|_| is_full(world)).and_then(quantity::bytes);
-    let more = more.map(|bytes| quantity::from_bytes(bytes * EXPANSION_FACTOR));
+    let missing = world.members.iter().filter_map(|member| pod::missing_bytes(member.pod.as_ref()?)).max();
+    let missing = FILE_SYSTEM_FACTOR * missing.unwrap_or_default() as f64;
+    let more = more.map(|bytes| quantity::from_bytes((bytes * EXPANSION_FACTOR).max(bytes + missing)));
     // The quota gets half of the volume. The rest is for the WAL, and for the copy that defragmentation creates.
     let for_quota = quota.map(|bytes| quantity::from_bytes(2.0 * bytes as f64));
     match quantity::largest(more.into_iter().chain(for_quota).chain(present)) {
@@ -257,14 +260,14 @@ mod tests {
             let member = &mut world.members[0];
             member.object.spec.begins = Begins::Forming;
             member.pvc.as_mut().unwrap().status = is_bound.then(|| from_json(json!({"capacity": {"storage": "8Gi"}})));
-            let ended = json!({"exitCode": 1, "message": json!({"error": error, "message": ""}).to_string()});
+            let message = format!("/data has {}", quorate_backup_report::shortage::describe(7 << 30, 16 << 30));
+            let ended = json!({"exitCode": 1, "message": json!({"error": error, "message": message}).to_string()});
             let fetch = json!({"name": "quorate-backup", "state": {"terminated": ended}});
             member.pod.as_mut().unwrap().status = from_json(json!({"initContainerStatuses": [fetch]}));
-            assert_eq!(
-                matches!(next(&world).step, Some(Step::ExpandPvc { .. })),
-                grows,
-                "{error} {max_size} {is_bound}"
-            );
+            let pvc = crate::desired::name::pvc(&member.name());
+            let expected = grows.then(|| Step::ExpandPvc { pvc, size: Quantity("18330Mi".to_owned()) });
+            let step = next(&world).step.filter(|step| matches!(step, Step::ExpandPvc { .. }));
+            assert_eq!(step, expected, "{error} {max_size} {is_bound}");
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::certificates::rotation;
 use crate::crd::condition;
 use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
+use crate::desired::database;
 use crate::etcd_client::Client;
 use crate::kubernetes::is_owned_by;
 use crate::observe::kubernetes;
@@ -79,12 +80,11 @@ async fn hash(
     let Some((cluster, objects)) = kubernetes::read(&context.client, cluster).await? else { return Ok(None) };
     let secrets = context.secrets.get(&context.client, &cluster, true).await?;
     let tls = rotation::client_tls(&cluster, &secrets)?;
-    let targets = kubernetes::targets(&objects.members);
-    let Some(target) = targets.first() else { return Ok(None) };
-    let request = async {
-        let client = Client::connect(target, tls).await?;
-        let compacted = status.hash_compact_revision.unwrap_or_default();
-        client.hash_kv(status.revision.unwrap_or_default(), compacted).await
-    };
-    Ok(Some(request.await.map_err(|error| act::format_error(&error))))
+    let Some(target) = kubernetes::targets(&objects.members).into_iter().next() else { return Ok(None) };
+    let (revision, compacted) = (status.revision.unwrap_or_default(), status.hash_compact_revision.unwrap_or_default());
+    let read_time = database::read_time(database::backup_bytes(backup).unwrap_or_else(|| database::bytes(&cluster)));
+    let request = async move { Client::connect(&target, tls).await?.hash_kv(revision, compacted, read_time).await };
+    let request = async move { request.await.map_err(|error| act::format_error(&error)) };
+    let hash = context.drill_hashes.poll(cluster.uid().unwrap_or_default(), request).await;
+    Ok(Some(hash.unwrap_or_else(|| Err("it is still computing its hash".to_owned()))))
 }

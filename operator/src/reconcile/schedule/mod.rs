@@ -1,10 +1,12 @@
 //! Reconciles an `EtcdBackupSchedule`. It creates EtcdBackups when they are due, and runs the PITR recorder.
 
 mod drill;
+mod hashes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use hashes::DrillHashes;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{Api, DeleteParams, PostParams};
@@ -19,6 +21,7 @@ use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
 use crate::desired::backup::worker::{self, BackupCommand};
 use crate::observe::{follower as observed, pod, secret_versions, source};
+use crate::plan::backup::drill::newest;
 use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision, key_change};
 use crate::plan::backup::{REFERENCE_MISSING, auto_bootstrap, recovery_point};
 use crate::{act, digest, events};
@@ -38,14 +41,14 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     let before = schedule.status.clone().unwrap_or_default();
     context.metrics.record_schedule(&schedule, &before, recovery_point::deadline(&schedule, &before), None);
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
+    let backups = scheduled_backups(&schedule, &namespace, &context);
     // A failure to create the PITR recorder or a restore drill must not block backups.
     let recorder_pods = observed::find_pods(&context.caches.pods, &namespace, label::SCHEDULE, &schedule.name_any());
-    let recorder = sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await;
+    let recorder = sync_recorder(&schedule, cluster.as_deref(), newest(&backups), &namespace, &context).await;
     // After a rejection, the outdated recorder may run for good.
     let is_rejected = matches!(&recorder, Err(Error::Kubernetes(error)) if act::is_rejection(error));
     let key_change = key_change::blocker(&schedule, &recorder_pods, Timestamp::now()).filter(|_| !is_rejected);
     let recorder = recorder.unwrap_or_else(|error| Some(Err(log_error(&schedule, &error))));
-    let backups = scheduled_backups(&schedule, &namespace, &context);
     let (drill, drill_delay) = match drill::run(&schedule, cluster.as_deref(), &backups, &context).await {
         Ok(result) => result,
         Err(error) => {
@@ -108,6 +111,7 @@ fn log_error(schedule: &EtcdBackupSchedule, error: &Error) -> String {
 async fn sync_recorder(
     schedule: &EtcdBackupSchedule,
     cluster: Option<&EtcdCluster>,
+    newest: Option<&EtcdBackup>,
     namespace: &str,
     context: &Context,
 ) -> Result<Option<Result<observed::RecorderReport, String>>, Error> {
@@ -120,6 +124,7 @@ async fn sync_recorder(
                 recorder,
                 cluster,
                 (id, branch.as_deref()),
+                newest,
                 &context.worker_image,
             )))
         }

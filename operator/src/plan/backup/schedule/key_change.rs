@@ -38,7 +38,8 @@ mod tests {
         ] {
             let before = with_key(key);
             let recorder = before.spec.recorder.as_ref().unwrap();
-            let spec = deployment::recorder(&before, recorder, &cluster, (1, None), "").spec.unwrap().template.spec;
+            let spec =
+                deployment::recorder(&before, recorder, &cluster, (1, None), None, "").spec.unwrap().template.spec;
             let pod = from_value(json!({"metadata": {"deletionTimestamp": grace_end}, "spec": spec})).unwrap();
             let found = blocker(&with_key("age1new"), &[Arc::new(pod)], "2026-11-28T05:00:00Z".parse().unwrap());
             assert_eq!(found.is_some(), is_blocked, "{case:?}");
