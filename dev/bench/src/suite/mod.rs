@@ -1,7 +1,7 @@
 //! Runs the benchmarks of docs/reference/benchmarks.md, and generates its figures.
 //!
-//! [`run`] measures each of the [`entries`] that the [`store`] lacks for this [`identity`]. Then [`pages`] fills the
-//! generated [`regions`] of the manual.
+//! [`mod@run`] measures each of the [`entries`] that the [`store`] lacks for this [`identity`]. Then [`pages`] fills
+//! the generated [`regions`] of the manual.
 
 mod entries;
 mod identity;

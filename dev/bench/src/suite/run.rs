@@ -1,6 +1,6 @@
 //! Runs the unfinished benchmarks in turn.
 //!
-//! Each gets its own process. Some enter a network namespace or raise limits, and one that crashes must not end the run.
+//! Each gets its own process, because some enter a network namespace or raise limits, and any may crash.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -39,7 +39,7 @@ pub struct Arguments {
     /// Lists the benchmarks and which of them have a result, and runs none.
     #[arg(long)]
     list: bool,
-    /// Directory for the results [default: bin/bench]
+    /// Directory for the results, instead of bin/bench.
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
 }
