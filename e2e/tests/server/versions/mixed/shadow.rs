@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use etcd_client::{Client, CompactionOptions, GetOptions, Txn, TxnOp};
+use etcd_client::{Client, GetOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
 use quorate_proto::takeover::{Comparison, Stage};
@@ -21,8 +21,11 @@ async fn put(client: &mut Client, value: &str) -> i64 {
     client.put("key", value, None).await.unwrap().header().unwrap().revision()
 }
 
-async fn compact(client: &mut Client, revision: i64) {
-    client.compact(revision, Some(CompactionOptions::new().with_physical())).await.unwrap();
+/// Compacts, and waits until etcd has finished. With a large database, that can outlast a request's timeout.
+async fn compact(mixed: &Mixed, revision: i64) {
+    mixed.client(ETCD).await.compact(revision, None).await.unwrap();
+    let finished = format!(r#""finished scheduled compaction","compact-revision":{revision},"#);
+    retry("etcd's compaction", async || (mixed.logged(ETCD, &finished) > 0).then_some(()).ok_or("running")).await;
 }
 
 async fn wait_for_comparison(mixed: &Mixed, expected: Comparison) {
@@ -72,7 +75,7 @@ async fn shadow_reports_first_differing_revision_without_alarming_etcd() {
     let mut client = mixed.client(ETCD).await;
     put(&mut client, "old").await;
     let compacted = put(&mut client, "new").await;
-    compact(&mut client, compacted).await;
+    compact(&mixed, compacted).await;
     mixed.add_learner(QUORATE, Flavour::Quorate).await;
     wait_for_agreement(&mixed, compacted).await;
     for number in 1..=20 {
@@ -103,7 +106,7 @@ async fn shadow_reports_first_differing_revision_without_alarming_etcd() {
     // Both requests would fail after a CORRUPT alarm. They remove the row that differs.
     let mut client = mixed.client(ETCD).await;
     let newest = put(&mut client, "newest").await;
-    compact(&mut client, newest).await;
+    compact(&mixed, newest).await;
     wait_for_agreement(&mixed, newest).await;
 }
 
@@ -164,7 +167,7 @@ async fn compaction_that_all_reject_starts_no_hash_of_large_database() {
     let mut client = mixed.client(ETCD).await;
     let revision = put(&mut client, "").await;
     client.compact(revision + 1, None).await.unwrap_err();
-    compact(&mut client, revision - 1).await;
+    compact(&mixed, revision - 1).await;
     // The member handles the rejected compaction before it hashes that one.
     retry("the member's hash", async || (mixed.logged(QUORATE, HASHED) > 0).then_some(()).ok_or("none")).await;
     assert_contains(&mixed.member(ETCD).get("/metrics").await.unwrap().1, NO_HASHES);
@@ -181,7 +184,7 @@ async fn grow(mixed: &Mixed) {
 async fn compact_anew(mixed: &Mixed) -> i64 {
     let mut client = mixed.client(ETCD).await;
     let revision = put(&mut client, "").await;
-    compact(&mut client, revision).await;
+    compact(mixed, revision).await;
     revision
 }
 
@@ -201,7 +204,7 @@ async fn mixed_voter_serves_only_hashes_that_equal_those_of_etcd() {
         put(&mut client, value).await;
     }
     client.delete("key", None).await.unwrap();
-    compact(&mut client, 3).await;
+    compact(&mixed, 3).await;
     mixed.promote(QUORATE).await;
     mixed.wait_for_stage(Stage::Mixed).await;
 
