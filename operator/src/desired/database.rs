@@ -10,7 +10,7 @@ use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster};
 /// Assumed rate of a scan or a transfer on a slow disk or network.
 const BYTES_PER_SECOND: f64 = 10.0 * 1_048_576.0;
 /// A snapshot's pages aren't full, so it can exceed the size that a member reports by this factor.
-const SNAPSHOT_FACTOR: f64 = 1.25;
+pub const SNAPSHOT_FACTOR: f64 = 1.25;
 
 /// Returns the size that the members report, or 0 if none responds.
 pub fn bytes(cluster: &EtcdCluster) -> f64 {

@@ -102,11 +102,15 @@ pub fn pvc(cluster: &EtcdCluster, member: &EtcdMember) -> PersistentVolumeClaim 
 }
 
 /// Returns the size that the member needs to restore its backup. That can be more than the volumes that held the data.
+/// Returns `None` if the later members' volumes can't hold it, so that the restore fails before it replaces a cluster.
 fn size_for_restore(cluster: &EtcdCluster, member: &EtcdMember, source: &BootstrapSource) -> Option<Quantity> {
     let (BootstrapSource::Backup(source), Begins::Forming) = (source, member.spec.begins) else { return None };
-    // A backup that is chosen from the store probably resembles the data that it replaces.
-    let bytes = source.snapshot_bytes.unwrap_or_else(|| database::snapshot_bytes(cluster));
-    (bytes > 0.0).then(|| quantity::from_bytes((FILE_SYSTEM_FACTOR * (2.0 * bytes + RESTORE_RESERVE_BYTES)).floor()))
+    let max_bytes = cluster.spec.storage.max_size.as_ref().and_then(quantity::bytes);
+    // The data may take half of a volume.
+    let held_bytes = database::SNAPSHOT_FACTOR * max_bytes.or_else(|| quantity::bytes(&size(cluster)))? / 2.0;
+    let bytes = source.snapshot_bytes.filter(|bytes| *bytes <= held_bytes)?;
+    let needed_bytes = (FILE_SYSTEM_FACTOR * (2.0 * bytes + RESTORE_RESERVE_BYTES)).floor();
+    Some(quantity::from_bytes(max_bytes.map_or(needed_bytes, |max_bytes| max_bytes.min(needed_bytes))))
 }
 
 /// Like [`pvc`], but a first member's PVC is large enough to restore `source`.
@@ -150,13 +154,15 @@ mod tests {
 
     #[test]
     fn only_first_member_gets_pvc_that_fits_the_restore() {
-        for case @ (backup_size, cluster_size, expected) in [
+        for case @ (backup_size, max_size, expected) in [
             (Some("10.0Gi"), None, "22704Mi"),
-            (Some("1.0Gi"), Some("8192Mi"), "16Gi"),
-            (None, Some("8192Mi"), "22704Mi"),
+            (Some("10.0Gi"), Some("20Gi"), "20480Mi"),
+            (Some("11.0Gi"), None, "16Gi"),
+            (Some("1.0Gi"), None, "16Gi"),
             (None, None, "16Gi"),
         ] {
-            let (spec, status) = (json!({"storage": {"size": "16Gi"}}), json!({"databaseSize": cluster_size}));
+            let spec = json!({"storage": {"size": "16Gi", "maxSize": max_size}});
+            let status = json!({"databaseSize": "8192Mi"});
             let cluster: EtcdCluster = from_value(json!({"metadata": {}, "spec": spec, "status": status})).unwrap();
             let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}});
             let status = json!({"id": "b", "finished": "2026-11-28T05:00:00Z", "databaseSize": backup_size});

@@ -130,8 +130,8 @@ fn run(observed: &ObservedDrill<'_>, status: RehearsalStatus, timeout: SignedDur
 }
 
 /// Returns the newest completed backup.
-pub fn newest(backups: &[EtcdBackup]) -> Option<&EtcdBackup> {
-    let complete = backups.iter().filter_map(|backup| {
+pub fn newest<'a>(backups: impl IntoIterator<Item = &'a EtcdBackup>) -> Option<&'a EtcdBackup> {
+    let complete = backups.into_iter().filter_map(|backup| {
         let status = backup.status.as_ref().filter(|status| status.phase == Some(backup::Phase::Completed))?;
         Some((status.finished.as_ref()?.0, backup))
     });

@@ -20,6 +20,7 @@ use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
 use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
 use crate::desired::backup::worker::{self, BackupCommand};
+use crate::desired::database;
 use crate::observe::{follower as observed, pod, secret_versions, source};
 use crate::plan::backup::drill::newest;
 use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision, key_change};
@@ -44,7 +45,8 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     let backups = scheduled_backups(&schedule, &namespace, &context);
     // A failure to create the PITR recorder or a restore drill must not block backups.
     let recorder_pods = observed::find_pods(&context.caches.pods, &namespace, label::SCHEDULE, &schedule.name_any());
-    let recorder = sync_recorder(&schedule, cluster.as_deref(), newest(&backups), &namespace, &context).await;
+    let sized = newest(backups.iter().filter(|backup| database::backup_bytes(backup).is_some()));
+    let recorder = sync_recorder(&schedule, cluster.as_deref(), sized, &namespace, &context).await;
     // After a rejection, the outdated recorder may run for good.
     let is_rejected = matches!(&recorder, Err(Error::Kubernetes(error)) if act::is_rejection(error));
     let key_change = key_change::blocker(&schedule, &recorder_pods, Timestamp::now()).filter(|_| !is_rejected);
