@@ -8,6 +8,7 @@ use std::sync::Arc;
 use quorate_config::{self as config, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
 use quorate_format::error_chain;
 use quorate_format::exit::Reason;
+use quorate_machine::threads::MemberRuntime;
 use quorate_member::termination_log;
 use quorate_server::node::statefulset;
 use quorate_server::subcommand::{self, EtcdCommand};
@@ -21,6 +22,14 @@ use tokio_util::sync::CancellationToken;
 
 /// Log target for this file, chosen so that the server library's level filter applies.
 const LOG_TARGET: &str = "quorate_server::main";
+
+/// How this binary is optimised.
+#[allow(unexpected_cfgs, reason = "only `cargo xtask pgo` sets it")]
+const BUILD: &str = match (cfg!(profile_use), cfg!(debug_assertions)) {
+    (true, _) => "pgo",
+    (false, false) => "release",
+    (false, true) => "development",
+};
 
 /// mimalloc needs less memory and time than the C library's allocator if there are many small buffers.
 #[global_allocator]
@@ -67,8 +76,8 @@ fn disable_huge_pages() {
 
 /// Logs the Quorate version first, because the following log lines look like etcd's.
 fn log_version() {
-    let (version, revision) = (config::VERSION, config::git_sha());
-    tracing::info!(target: LOG_TARGET, version, revision, etcd_version = config::API_VERSION, "starting Quorate");
+    let (version, revision, etcd_version) = (config::VERSION, config::git_sha(), config::API_VERSION);
+    tracing::info!(target: LOG_TARGET, version, revision, etcd_version, build = BUILD, "starting Quorate");
 }
 
 fn print(output: &Output) -> ExitCode {
@@ -121,7 +130,8 @@ fn run_subcommand(command: EtcdCommand, threads: usize) -> i32 {
         let (outcome, signal) = until_signal(|stop| subcommand::run(command, stop)).await?;
         outcome.map(|()| signal)
     };
-    match runtime(threads).map_err(Failure::from).and_then(|runtime| runtime.block_on(run)) {
+    start_purging_memory();
+    match subcommand_runtime(threads).map_err(Failure::from).and_then(|runtime| runtime.block_on(run)) {
         Ok(signal) => exit_by_signal(signal),
         Err(error) => {
             tracing::error!(target: LOG_TARGET, error = error.as_ref(), fatal = true, "the command failed");
@@ -145,7 +155,8 @@ fn serve(config: Config, pod: Option<statefulset::Arguments>, notices: &[Notice]
     log_version();
     notices.iter().for_each(Notice::log);
     command_line::log(std::env::args_os());
-    let runtime = match runtime(threads) {
+    start_purging_memory();
+    let runtime = match MemberRuntime::new(threads) {
         Ok(runtime) => runtime,
         Err(error) => {
             tracing::error!(target: LOG_TARGET, %error, fatal = true, "failed to start the runtime");
@@ -153,9 +164,7 @@ fn serve(config: Config, pod: Option<statefulset::Arguments>, notices: &[Notice]
             return FAILURE;
         }
     };
-    let outcome = runtime.block_on(run(config, pod, log));
-    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
-    match outcome {
+    match runtime.run(run(config, pod, log), std::time::Duration::from_secs(1)) {
         Ok((node::ExitReason::Stopped, signal)) => exit_by_signal(signal),
         Ok((node::ExitReason::Removed, _)) => {
             // The status is 0, as in etcd, because a supervisor that restarts failed processes must not restart this
@@ -286,15 +295,17 @@ fn signal_name(kind: SignalKind) -> &'static str {
     if kind == SignalKind::interrupt() { "interrupt" } else { "terminated" }
 }
 
-/// Creates the tokio runtime, and starts the thread that returns freed memory to the OS.
-fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
+/// Starts the thread that returns freed memory to the OS.
+fn start_purging_memory() {
     // If this thread can't start, the allocator returns memory by itself.
     let _ = memory::spawn_purge_thread();
+}
+
+fn subcommand_runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
-    quorate_machine::threads::mark_runtime_threads(&mut builder);
     builder.worker_threads(threads).enable_all().build()
 }
 

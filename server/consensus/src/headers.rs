@@ -17,6 +17,8 @@ pub const REASON_HEADER: &str = "x-quorate-reason";
 /// Header of membership changes and probes: the nonce of the caller's
 /// [`ProcessId`](quorate_member::process_id::ProcessId).
 pub const PROCESS_HEADER: &str = "x-quorate-process";
+/// Allows the receiver to slow a hash down for its WAL. Earlier releases ignore it.
+pub const PACED_HEADER: &str = "x-quorate-paced";
 
 /// Returns `None` if the header is missing or malformed.
 pub fn parse_header<T: FromStr>(headers: &MetadataMap, name: &str) -> Option<T> {

@@ -7,4 +7,5 @@ pub mod background;
 pub mod disk;
 pub mod full_disk;
 pub mod marks;
+pub mod pacing;
 pub mod threads;

@@ -15,7 +15,7 @@ pub(super) fn start(config: &Config) {
         git_sha = config::git_sha(),
         go_os = std::env::consts::OS,
         go_arch = config::go_arch(),
-        max_cpu_set = tokio::runtime::Handle::current().metrics().num_workers(),
+        max_cpu_set = quorate_machine::threads::client_threads(),
         max_cpu_available = std::thread::available_parallelism().map_or(1, usize::from),
         member_initialized = has_run,
         %settings,

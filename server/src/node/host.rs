@@ -17,6 +17,9 @@ use super::sockets::Sockets;
 use crate::memory_budget::MemoryBudget;
 use crate::{open_files, own_address, recovery};
 
+/// With the active one, a start reads 320 MB of the WAL at most. Only a WAL of large entries has more.
+const VERIFIED_SEGMENTS: usize = 4;
+
 pub struct Host<'a> {
     pub config: &'a Config,
     pub metrics: &'a Arc<Metrics>,
@@ -32,6 +35,7 @@ impl recovery::Host for Host<'_> {
             disk: Arc::new(RealDisk { no_fsync: self.config.unsafe_no_fsync }),
             disk_full_gate: self.disk_full_gate.clone(),
             purge_delay: recovery::PURGE_DELAY,
+            verified_segments: (!self.config.force_new_cluster).then_some(VERIFIED_SEGMENTS),
             ..MemoryBudget::new(self.config).wal_options()
         }
     }
@@ -39,6 +43,8 @@ impl recovery::Host for Host<'_> {
     fn store_options(&self) -> store::Options {
         store::Options {
             max_open_files: open_files::FdLimits::current().store,
+            // The other members lose their data, so this one must be intact.
+            reads_all_rows: self.config.force_new_cluster,
             compaction_batch_rows: self.config.compaction_batch_limit,
             compaction_pause: self.config.compaction_sleep_interval,
             disk_full_gate: self.disk_full_gate.clone(),

@@ -378,14 +378,14 @@ impl RunningMember {
         }
         let store = self.member.store().clone();
         let spare = quorate_api::listener::Spare::new(move || store.auth().enabled());
-        let with_memory = |listener: Listener| listener.with_memory(self.member.memory().clone());
-        for listener in grpc.into_iter().map(with_memory) {
+        let for_clients = |listener: Listener| listener.for_clients(self.member.memory().clone());
+        for listener in grpc.into_iter().map(for_clients) {
             let services = services.clone();
             let serve = move |request, _: &Totals| services.serve(request);
             let listener = listener.divert_while(self.member.diverts().subscribe()).with_spare(spare.clone());
             self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));
         }
-        for listener in http.into_iter().map(with_memory) {
+        for listener in http.into_iter().map(for_clients) {
             let router = router.clone();
             let serve = move |request, _: &Totals| admin::serve(router.clone(), request);
             self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_consensus::{self as consensus, Direction};
+use quorate_machine::pacing::wal_latency;
 use quorate_store::operation::Operation;
 use quorate_store::{self as store, OpCounts};
 use quorate_telemetry::metrics::{Metrics, Peer};
@@ -18,7 +19,12 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 pub struct WalObserver(pub Arc<Metrics>);
 
 impl wal::Observer for WalObserver {
+    fn on_fsync_start(&self) {
+        wal_latency::record_fsync_start();
+    }
+
     fn on_fsync(&self, took: Duration) {
+        wal_latency::record_fsync(took);
         self.0.disk.wal_fsync_duration.observe(took.as_secs_f64());
         if took > SLOW_SYNC {
             let note = "slow fdatasync: the disk is overloaded or failing";
@@ -27,6 +33,7 @@ impl wal::Observer for WalObserver {
     }
 
     fn on_write(&self, bytes: usize, took: Duration) {
+        wal_latency::record_write(bytes);
         self.0.disk.wal_write_bytes.inc_by(bytes as i64);
         self.0.disk.wal_write_duration.observe(took.as_secs_f64());
     }

@@ -25,8 +25,15 @@ pub async fn open(
     pod: Option<&Pod>,
 ) -> Result<Option<OpenedMember>, Error> {
     let Recovery { config, data_dir, host, .. } = *recovery;
+    let has_import = database_to_import(&config.data_dir).is_some();
     sockets.serve_if_slow(config, host.metrics, Waiting::Import, import(recovery, sockets)).await?;
-    let opened = match recovery.start().await? {
+    let starting = recovery.start();
+    // A response during the import has ended a pod's startup probe, and this start reads all values.
+    let started = match has_import {
+        true => sockets.serve_if_slow(config, host.metrics, Waiting::Import, starting).await,
+        false => starting.await,
+    };
+    let opened = match started? {
         StartOutcome::Member(opened) => *opened,
         StartOutcome::Empty => bootstrap_member(recovery, sockets, pod).await?,
         StartOutcome::Removed => return Ok(None),

@@ -199,7 +199,10 @@ impl<H: Host> Recovery<'_, H> {
         store: Option<&Store>,
     ) -> Result<Inspection, Error> {
         let surviving = self.surviving_state(wal.as_ref(), store);
-        let wal_is_complete = wal.as_ref().is_some_and(|wal| wal.purged().index == 0);
+        let wal_is_complete = match wal.clone().filter(|wal| wal.purged().index == 0) {
+            Some(wal) => threads::spawn_blocking(move || is_readable(&wal)).await.unwrap_or_default(),
+            None => false,
+        };
         if let Some(wal) = wal {
             wal.close().await?;
         }
@@ -266,4 +269,13 @@ fn last_membership_in_wal(wal: &Wal, first: u64) -> Result<Option<Bytes>, Error>
         newest = change.map(|entry| entry.data).or(newest);
     }
     Ok(newest)
+}
+
+/// A rebuild deletes the store, so it first needs the segments that the start has skipped.
+fn is_readable(wal: &Wal) -> bool {
+    let mut next = Ok(Some(0));
+    while let Ok(Some(first)) = next {
+        next = wal.verify(first, CHUNK_BYTES);
+    }
+    next.is_ok()
 }

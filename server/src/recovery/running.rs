@@ -22,7 +22,7 @@ use super::decision::{
 };
 use super::error::stopped_by_policy;
 use super::inspect::SurvivingState;
-use super::scrub::{VerifyWal, WalFault, scrub, verify_wal_chunk};
+use super::scrub::{FIRST_SCRUB_DELAY, SCRUB_INTERVAL, VerifyWal, WalFault, scrub, verify_wal_chunk};
 use super::{Error, Host, Recovery};
 
 /// Interval between replacement requests.
@@ -160,14 +160,14 @@ impl<'a, H: Host> Supervisor<'a, H> {
     /// Handles WAL and store faults as they are detected. Returns when the member must stop.
     async fn watch_data(&self) -> ExitReason {
         let copy = self.recovery.data_dir.temp_checkpoint_path().with_extension("scrub");
-        let check = || scrub(&self.store, &copy, &self.verify_wal);
-        let (mut rejected, mut wal_scrub) = (self.raft.rejected_snapshots(), std::pin::pin!(check()));
+        let check = |delay| scrub(&self.store, &copy, &self.verify_wal, delay);
+        let (mut rejected, mut wal_scrub) = (self.raft.rejected_snapshots(), std::pin::pin!(check(FIRST_SCRUB_DELAY)));
         let (mut is_wal_corrupt, mut serves_corrupt_store) = (false, false);
         loop {
             let source = tokio::select! {
                 _ = self.store.corruption().wait(), if !serves_corrupt_store => FaultSource::Store,
                 corruption = &mut wal_scrub => {
-                    wal_scrub.set(check());
+                    wal_scrub.set(check(SCRUB_INTERVAL));
                     FaultSource::Wal(corruption)
                 }
                 Ok(()) = rejected.changed() => {

@@ -9,8 +9,10 @@ use quorate_machine::{background, threads};
 use quorate_store::Store;
 use tokio::time::sleep;
 
-/// Time between scrubs, and before the first one, since startup also reads all data.
-const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Time between scrubs.
+pub const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Time before the first one. A large member starts without reading most of its data.
+pub const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(3600);
 /// Rate limit of the scrub: one chunk of this size per interval.
 const CHUNK_BYTES: usize = 8 << 20;
 const CHUNK_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,11 +33,11 @@ pub struct WalFault {
     pub is_transient: bool,
 }
 
-/// Scrubs daily until it finds a WAL fault, which it returns. The store records its own corruption. `copy` is the path
+/// Scrubs after `delay`, and then daily, until it finds a WAL fault, which it returns. The store records its own corruption. `copy` is the path
 /// for a temporary checkpoint.
-pub async fn scrub(store: &Store, copy: &Path, verify_wal: &VerifyWal) -> WalFault {
+pub async fn scrub(store: &Store, copy: &Path, verify_wal: &VerifyWal, mut delay: Duration) -> WalFault {
     loop {
-        sleep(SCRUB_INTERVAL).await;
+        sleep(std::mem::replace(&mut delay, SCRUB_INTERVAL)).await;
         if let Err(fault) = scrub_wal(verify_wal, CHUNK_INTERVAL).await {
             return fault;
         }

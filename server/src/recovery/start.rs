@@ -17,7 +17,7 @@ use crate::bootstrap::{self, BootstrapInfo};
 
 /// Minimum interval between inspections of faulty data.
 const MIN_INSPECT_INTERVAL: Duration = Duration::from_secs(2);
-/// An inspection reads all data. Wait at least this multiple of its duration, so that a large store isn't read
+/// An inspection may read all data. Wait at least this multiple of its duration, so that a large store isn't read
 /// constantly.
 const INSPECT_INTERVAL_FACTOR: u32 = 4;
 

@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_machine::disk::Disk;
+use quorate_machine::pacing::Pacer;
 use quorate_policy::Rule;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::policy::QuotaStatus;
@@ -18,6 +19,7 @@ use super::auth::{AuthStore, Tokens};
 use super::backend::{Backend, Family};
 use super::cluster::Downgrade;
 use super::error::Error;
+use super::index_log::LogWriter;
 use super::integrity::checksums::{Checksum, Checksums};
 use super::integrity::corruption::CorruptionTracker;
 use super::kv::compactor::Compactor;
@@ -46,7 +48,7 @@ pub struct Store {
 
 impl Store {
     /// Opens the store in `dir`, or creates it if `dir` doesn't exist. `dir` may also be a copy made by
-    /// [`Store::checkpoint`]. Reads every row once to build the index.
+    /// [`Store::checkpoint`]. Builds the index from the index log and the rows after it.
     ///
     /// After a crash, the applied position may be older than before. The caller must then apply the log entries after
     /// it again.
@@ -76,12 +78,15 @@ impl Store {
         options: Options,
         store_dir: Option<StoreDir>,
     ) -> Result<(Self, Writer), Error> {
-        let state = open::restore(backend, &options)?;
+        let log_dir = store_dir.as_ref().and_then(StoreDir::index_log);
+        options.corruption.set_index_log(log_dir.clone());
+        let (state, log) = open::restore_from_log(backend, &options, log_dir.as_ref())?;
         partial::remove(&*state.backend)?;
         let checksums = Checksums::restore(&*state.backend, state.applied.index)?;
         let shared = Shared::new(state, checksums, options, store_dir);
         let hub = Hub::new(shared.options.watch.clone(), shared.revision());
-        let compactor = Compactor::start(shared.clone()).map_err(Error::file("compaction thread"))?;
+        let compactor =
+            Compactor::start(shared.clone(), LogWriter::new(log_dir, log)).map_err(Error::file("compaction thread"))?;
         compactor.wake();
         Ok((Self { shared: shared.clone(), hub: hub.clone() }, Writer::new(shared, hub, compactor)))
     }
@@ -197,7 +202,13 @@ impl Store {
 
     /// Returns etcd's HashKV of the history up to `revision`. 0 means the current revision.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
-        self.observe_hash(true, || kv::hash::hash_kv(&self.shared, revision))
+        self.paced_hash_kv(revision, false)
+    }
+
+    /// Like [`Store::hash_kv`], but with `is_paced` it slows down while the WAL is slow. That can take minutes.
+    pub fn paced_hash_kv(&self, revision: i64, is_paced: bool) -> Result<HashKv, Error> {
+        let pacer = is_paced.then(|| Pacer::for_scan("hash").for_at_most(kv::hash::MAX_PACED_TIME));
+        self.observe_hash(true, || kv::hash::hash_kv(&self.shared, revision, pacer))
     }
 
     /// Returns the hashes of the last compactions, newest first. Empty unless [`Options::compaction_hashes`] is set.

@@ -7,6 +7,7 @@
 //!   events to [`watch`].
 //! - [`Store`] reads: [`kv`] finds the rows in the index, and the [`backend`] returns them.
 //! - [`lease`], [`auth`], [`alarm`], [`cluster`], [`policy`], [`mixed`]: the state besides keys.
+//! - [`open`] rebuilds the state in memory. [`index_log`] spares it the values of a large store.
 //! - [`snapshot`]: checkpoints, import and export. [`integrity`]: detects corruption. [`repair`]: corrects flipped bits offline.
 //!
 //! This crate is internal to Quorate's binaries.
@@ -19,6 +20,7 @@ mod cluster;
 mod defragment;
 mod error;
 mod handle;
+mod index_log;
 mod integrity;
 pub mod kv;
 pub mod lease;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_machine::mark;
 use quorate_proto::authpb::Role;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::served::etcdserverpb as pb;
@@ -13,9 +14,10 @@ use super::auth::{AuthStore, name, row};
 use super::backend::{Backend, Family, View, try_scan};
 use super::cluster::Downgrade;
 use super::error::Error;
+use super::index_log::{IndexedRow, LogDir, LogFile};
 use super::integrity::terms::TermHistory;
-use super::kv::index::{Builder, RestoredRow};
-use super::kv::row::{KeyValueRef, RowKey};
+use super::kv::index::Builder;
+use super::kv::row::RowKey;
 use super::lease::LeaseRow;
 use super::memory::IndexForecast;
 use super::options::Options;
@@ -27,10 +29,19 @@ use super::state::{State, meta};
 /// Builds the state by reading every row once. The key index, the keys of each lease and the size of the rows exist
 /// only in memory. Ignores [partial] rows.
 pub(super) fn restore(backend: Arc<dyn Backend>, options: &Options) -> Result<State, Error> {
+    restore_from_log(backend, options, None).map(|(state, _)| state)
+}
+
+/// Like [`restore`], but skips the key rows that the index log has. Also returns that log, if it is valid.
+pub(super) fn restore_from_log(
+    backend: Arc<dyn Backend>,
+    options: &Options,
+    log_dir: Option<&LogDir>,
+) -> Result<(State, Option<LogFile>), Error> {
     let mut state = State::new(backend.clone());
     let applied = restore_meta(&mut state, &*backend)?;
     restore_leases(&mut state, &*backend)?;
-    restore_keys(&mut state, &*backend, options)?;
+    let log = restore_keys(&mut state, &*backend, options, log_dir)?;
     restore_cluster(&mut state, &*backend)?;
     restore_auth(&mut state, &*backend)?;
     if let Some(row) = backend.get(Family::Meta, meta::POLICY.as_bytes())? {
@@ -41,7 +52,7 @@ pub(super) fn restore(backend: Arc<dyn Backend>, options: &Options) -> Result<St
     state.revision = state.revision.max(state.compacted).max(applied.map_or(1, |applied| applied.revision));
     state.adjust_size(0);
     state.total_bytes = state.total_bytes.max(applied.map_or(0, |applied| applied.total_bytes));
-    Ok(state)
+    Ok((state, log))
 }
 
 fn restore_meta(state: &mut State, backend: &dyn Backend) -> Result<Option<meta::Applied>, Error> {
@@ -78,35 +89,61 @@ fn restore_leases(state: &mut State, backend: &dyn Backend) -> Result<(), Error>
     })
 }
 
-fn restore_keys(state: &mut State, backend: &dyn Backend, options: &Options) -> Result<(), Error> {
-    // The lease of each key, as of its newest row. Almost empty if few keys have leases.
-    let mut leased: HashMap<Bytes, i64> = HashMap::new();
-    let (mut index, mut forecast) = (Builder::default(), IndexForecast::default());
+fn restore_keys(
+    state: &mut State,
+    backend: &dyn Backend,
+    options: &Options,
+    log_dir: Option<&LogDir>,
+) -> Result<Option<LogFile>, Error> {
+    let mut keys = Keys::default();
     let end = partial::start(backend)?;
-    try_scan::<Error>(backend, Family::Key, &[], end.as_ref().map(|end| &end[..]), |key, value| {
-        let (Some(row), Some(pair)) = (RowKey::parse(key), KeyValueRef::parse(value)) else {
-            return Err(corrupt(Family::Key));
-        };
-        state.rows_bytes += row_bytes(Family::Key, key.len(), value.len());
-        state.revision = row.revision().main;
-        index
-            .push(pair.key, RestoredRow::from_stored(row, &pair))
-            .map_err(|error| Error::file("index thread")(error))?;
-        if forecast.is_due(pair.key, options) {
-            forecast.log(index.memory_bytes(), backend, key)?;
-        }
-        if !row.is_tombstone() && pair.lease != 0 {
-            leased.insert(Bytes::copy_from_slice(pair.key), pair.lease);
-        } else if !leased.is_empty() {
-            leased.remove(pair.key);
-        }
-        Ok(())
+    // After a failed write, the log may have partial rows. RocksDB finds a lost file only when it reads that.
+    let log_dir = log_dir.filter(|_| !options.reads_all_rows && end.is_none() && backend.has_all_sst_files());
+    let replay = |dir| LogFile::replay(dir, backend, options, state.finished, |row| keys.add(row, backend, options));
+    let log = log_dir.map(replay).transpose()?.flatten();
+    if log.is_some() {
+        mark!("store: index is built from its log");
+    }
+    let from = keys.last.map_or(Vec::new(), |last| last.successor());
+    try_scan::<Error>(backend, Family::Key, &from, end.as_ref().map(|end| &end[..]), |key, value| {
+        keys.add(IndexedRow::parse(key, value).ok_or_else(|| corrupt(Family::Key))?, backend, options)
     })?;
-    for (key, lease) in leased {
+    for (key, lease) in keys.leased {
         state.leases.attach(&key, lease);
     }
-    state.index = index.finish();
-    Ok(())
+    state.rows_bytes += keys.rows_bytes;
+    state.revision = keys.last.map_or(state.revision, |last| last.revision().main);
+    state.index = keys.index.finish();
+    Ok(log)
+}
+
+/// What the key rows so far add to the state.
+#[derive(Default)]
+struct Keys {
+    index: Builder,
+    forecast: IndexForecast,
+    /// The lease of each key, as of its newest row. Almost empty if few keys have leases.
+    leased: HashMap<Bytes, i64>,
+    rows_bytes: i64,
+    last: Option<RowKey>,
+}
+
+impl Keys {
+    fn add(&mut self, stored: IndexedRow<'_>, backend: &dyn Backend, options: &Options) -> Result<(), Error> {
+        let IndexedRow { row_key, key, row, lease, stored_bytes } = stored;
+        self.rows_bytes += row_bytes(Family::Key, row_key.as_bytes().len(), stored_bytes);
+        self.last = Some(row_key);
+        self.index.push(key, row).map_err(|error| Error::file("index thread")(error))?;
+        if self.forecast.is_due(key, options) {
+            self.forecast.log(self.index.memory_bytes(), backend, row_key.as_bytes())?;
+        }
+        if lease != 0 {
+            self.leased.insert(Bytes::copy_from_slice(key), lease);
+        } else if !self.leased.is_empty() {
+            self.leased.remove(key);
+        }
+        Ok(())
+    }
 }
 
 fn restore_cluster(state: &mut State, backend: &dyn Backend) -> Result<(), Error> {
@@ -168,6 +205,6 @@ pub(super) fn for_each(
     try_scan(view, family, &[], None, each)
 }
 
-fn corrupt(family: Family) -> Error {
+pub(super) fn corrupt(family: Family) -> Error {
     Error::Corrupt(format!("a row of {} cannot be read", family.name()))
 }

@@ -30,6 +30,10 @@ pub struct Options {
     /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Pending compactions then run
     /// one by one instead of being coalesced.
     pub compaction_hashes: bool,
+    /// Size of the rows from which the store keeps an index log, and opens without reading most values.
+    pub index_log_min_bytes: usize,
+    /// Whether to ignore the index log when the store opens, and so verify all rows.
+    pub reads_all_rows: bool,
     /// Whether writes wait for free space when the disk is full. By default they fail.
     pub disk_full_gate: DiskFullGate,
     /// Records the first corruption found in the store's files.
@@ -51,6 +55,8 @@ impl Default for Options {
             compaction_batch_rows: 1000,
             compaction_pause: Duration::from_millis(10),
             compaction_hashes: false,
+            index_log_min_bytes: 256 << 20,
+            reads_all_rows: false,
             disk_full_gate: DiskFullGate::default(),
             corruption: CorruptionTracker::default(),
             watch: watch::Options::default(),

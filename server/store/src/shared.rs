@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::alarm::Alarms;
 use super::apply::{Awaited, Rules};
 use super::auth::{AuthStore, Tokens};
-use super::backend::View;
+use super::backend::{Backend, Batch, View};
 use super::cluster::Cluster;
 use super::error::Error;
 use super::integrity::checksums::Checksums;
@@ -150,6 +150,16 @@ impl Shared {
         let backend = self.read().backend.clone();
         backend.wait_writable()?;
         Ok(guard)
+    }
+
+    /// Writes a batch from the compaction thread. On a full disk, it waits for the member's restart.
+    pub(super) fn write_in_background(&self, backend: &dyn Backend, batch: Batch) -> Result<(), Error> {
+        let _guard = self.lock_writer()?;
+        backend.write(batch).inspect_err(|error| {
+            if error.is_out_of_space() {
+                self.options.disk_full_gate.wait_for_restart();
+            }
+        })
     }
 
     /// Requests a restart of the member if `error` means that the disk is full. The in-memory state is then ahead of

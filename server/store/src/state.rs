@@ -155,6 +155,8 @@ pub(super) mod meta {
     pub const SPAN: &str = "compaction_span";
     /// Contains [`super::State::finished`] in 8 bytes.
     pub const FINISHED: &str = "compaction_finished";
+    /// Names the part of the [index log](crate::index_log) that matches the key rows.
+    pub const INDEX_LOG: &str = "index_log";
     pub const CLUSTER_VERSION: &str = "cluster_version";
     /// Contains the target version of the downgrade in progress.
     pub const DOWNGRADE: &str = "downgrade";

@@ -98,7 +98,7 @@ impl Wal {
         create::create_after(dir, metadata, start, options)
     }
 
-    /// Replays and verifies the whole WAL, and starts the writer thread.
+    /// Replays the WAL, verifies it as far as [`Options::verified_segments`] says, and starts the writer thread.
     ///
     /// Discards a torn write at the end. Returns an error for any other corruption.
     pub fn open(dir: &Path, options: Options) -> Result<(Self, Recovered), Error> {

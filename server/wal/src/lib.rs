@@ -22,6 +22,7 @@ mod options;
 mod read;
 mod recovery;
 mod shared;
+mod summary;
 mod tail;
 mod terms;
 mod writer;

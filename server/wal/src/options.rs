@@ -31,6 +31,9 @@ pub struct Options {
     pub disk_full_gate: DiskFullGate,
     /// How long purged segments stay on disk, unless space is short or the WAL is closed. Default zero.
     pub purge_delay: Duration,
+    /// How many of the newest full segments recovery reads. For older ones, it reads a summary, so their corruption shows
+    /// only when their entries are read. Default `None`, which means all.
+    pub verified_segments: Option<usize>,
 }
 
 /// Memory that an entry takes besides its data: its slot, its share of an allocation, and the allocator's overhead.
@@ -48,12 +51,15 @@ impl Default for Options {
             disk: Arc::new(RealDisk::default()),
             disk_full_gate: DiskFullGate::default(),
             purge_delay: Duration::ZERO,
+            verified_segments: None,
         }
     }
 }
 
 /// Metrics hooks. They run on the writer thread, so they must be fast.
 pub trait Observer: Send + Sync + 'static {
+    /// Reports that a WAL fsync begins.
+    fn on_fsync_start(&self) {}
     /// Reports the latency of a WAL fsync.
     fn on_fsync(&self, _took: Duration) {}
     /// Reports the size and latency of a write.

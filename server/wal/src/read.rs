@@ -3,6 +3,7 @@
 use std::io::{self, BufReader, Read};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_format::wal::{self as format, Decoder, Record};
 use quorate_machine::background::YieldTimer;
@@ -13,6 +14,7 @@ use super::disk::File;
 use super::entry::Entry;
 use super::error::Error;
 use super::shared::{Shared, State};
+use super::summary;
 
 /// Buffer size for segment reads.
 pub(super) const READ_BYTES: usize = 128 << 10;
@@ -46,7 +48,7 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
     };
 
     for run in runs {
-        read_run(&run, range.start, &mut limit, &mut entries)?;
+        read_run(shared, &run, range.start, &mut limit, &mut entries)?;
         if limit.full {
             return Ok(entries);
         }
@@ -83,7 +85,7 @@ pub(super) fn verify(shared: &Shared, start: u64, limit_bytes: usize) -> Result<
     let mut limit = SizeLimit { limit_bytes, used_bytes: 0, full: false };
     let (mut entries, mut yield_timer) = (Vec::new(), YieldTimer::start());
     for run in runs.unwrap_or_default() {
-        read_run(&run, start, &mut limit, &mut entries)?;
+        read_run(shared, &run, start, &mut limit, &mut entries)?;
         if limit.full {
             break;
         }
@@ -93,7 +95,21 @@ pub(super) fn verify(shared: &Shared, start: u64, limit_bytes: usize) -> Result<
 }
 
 /// Reads consecutive entries from one segment, skipping those before index `start`.
-fn read_run(run: &EntryRun, start: u64, limit: &mut SizeLimit, entries: &mut Vec<Entry>) -> Result<(), Error> {
+fn read_run(
+    shared: &Shared,
+    run: &EntryRun,
+    start: u64,
+    limit: &mut SizeLimit,
+    entries: &mut Vec<Entry>,
+) -> Result<(), Error> {
+    decode_run(run, start, limit, entries).inspect_err(|_| {
+        // Recovery must find the fault again, so it must read this segment.
+        shared.has_failed_read.store(true, Ordering::Relaxed);
+        summary::remove(&*shared.disk, &run.segment.path);
+    })
+}
+
+fn decode_run(run: &EntryRun, start: u64, limit: &mut SizeLimit, entries: &mut Vec<Entry>) -> Result<(), Error> {
     let EntryRun { segment, seek_point, end_index } = run;
     let size = segment.file.size().map_err(Error::io("read", &segment.path))?;
     let reader = BufReader::with_capacity(READ_BYTES, FileReader::new(segment.file.clone(), seek_point.offset));

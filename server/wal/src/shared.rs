@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Condvar, Mutex};
 use quorate_format::position::Position;
@@ -9,6 +11,7 @@ use quorate_machine::mark;
 use tokio::sync::{Notify, watch};
 
 use super::catalog::Catalog;
+use super::disk::Disk;
 use super::entry::{Entry, HardState};
 use super::error::{Error, WriteFailure};
 use super::tail::TailCache;
@@ -26,6 +29,9 @@ pub(super) struct Shared {
     /// Notified when the queue is drained. Blocked callers wait on it.
     pub(super) not_full: Notify,
     pub(super) failure: watch::Sender<Option<WriteFailure>>,
+    pub(super) disk: Arc<dyn Disk>,
+    /// Stops the writing of summaries.
+    pub(super) has_failed_read: AtomicBool,
     pub(super) queue_bytes_max: usize,
     pub(super) queue_commands_max: usize,
 }

@@ -82,14 +82,14 @@ pub fn accept(gateway: Gateway, mut request: Request) -> Response {
     let upgrade = hyper::upgrade::on(&mut request);
     let (request, _) = request.into_parts();
     let tasks = gateway.upgraded().clone();
-    tasks.spawn(async move {
+    quorate_machine::threads::spawn_movable(tasks.track_future(async move {
         let abort =
             request.extensions.get::<Remote>().and_then(|remote| Some(remote.connection.as_ref()?.abort.clone()));
         if let Some(Err(error)) = abort.unwrap_or_default().run_until_cancelled(serve(gateway, upgrade, &request)).await
         {
             tracing::debug!(error = &error as &dyn std::error::Error, "a WebSocket ended with an error");
         }
-    });
+    }));
     let mut response = Response::new(axum::body::Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *response.headers_mut() = response_headers;

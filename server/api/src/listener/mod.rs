@@ -3,11 +3,12 @@
 //! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes
 //! connections without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early
 //! response. [`authority`] accepts the invalid `:authority` of old gRPC clients. [`divert`] sends clients to other
-//! members. [`slot`] limits the connections.
+//! members. [`slot`] limits the connections, and [`executor`] spawns their tasks.
 
 pub(crate) mod authority;
 pub(crate) mod divert;
 pub(crate) mod drain;
+mod executor;
 pub(crate) mod first_request;
 pub(crate) mod linger;
 pub(crate) mod san;
@@ -23,11 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authority::LenientAuthority;
+use executor::Executor;
 use first_request::FirstRequestTimeout;
 use futures::future::BoxFuture;
 use http::{Extensions, Request, Response};
+use hyper::rt::Executor as _;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use linger::Lingering;
 use quorate_activity::open::Connection;
@@ -166,8 +169,8 @@ impl Listener {
         Self { diverts, ..self }
     }
 
-    /// Gives each connection an [`Account`].
-    pub fn with_memory(self, memory: Arc<Memory>) -> Self {
+    /// Gives each connection an [`Account`], and lets it use the worker threads.
+    pub fn for_clients(self, memory: Arc<Memory>) -> Self {
         Self { memory: Some(memory), ..self }
     }
 
@@ -259,8 +262,9 @@ impl Listener {
     }
 
     fn spawn_connection(&self, stream: Incoming, server: Server, slot: Slot, open: &OpenConnections) {
-        let (tls, allow_plaintext, abort) = (self.tls.clone(), self.allow_plaintext, open.abort.clone());
-        open.tasks.spawn(async move {
+        // Each poll locks the token, so connections on different threads must not share one.
+        let (tls, allow_plaintext, abort) = (self.tls.clone(), self.allow_plaintext, open.abort.child_token());
+        server.executor().execute(open.tasks.track_future(async move {
             let connection = server.connection.clone();
             let served = async {
                 match (stream, tls) {
@@ -283,7 +287,7 @@ impl Listener {
                 () = connection.abort.cancelled() => {}
                 () = abort.cancelled() => {}
             }
-        });
+        }));
     }
 }
 
@@ -353,12 +357,17 @@ impl Server {
         }
     }
 
+    fn executor(&self) -> Executor {
+        if self.account.is_some() { Executor::Client } else { Executor::Internal }
+    }
+
     fn serve_boxed(self, stream: Box<dyn Io>) -> BoxFuture<'static, ()> {
         Box::pin(self.serve(stream, Extensions::new()))
     }
 
     /// Serves the connection until it ends. Each request gets the extensions.
     async fn serve(self, mut stream: Box<dyn Io>, mut extensions: Extensions) {
+        let mut builder = auto::Builder::new(self.executor());
         let Self { options, service, meter, remote, diverts, connection, account } = self;
         let stop = connection.drain.clone();
         if diverts {
@@ -377,7 +386,6 @@ impl Server {
             None => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
         };
         extensions.insert(Remote { address, certificate, connection: Some(connection), account });
-        let mut builder = auto::Builder::new(TokioExecutor::new());
         // Write header names in Go's title case, because scripts match on them.
         builder
             .http1()
@@ -428,6 +436,7 @@ mod tests {
     use http_body::Frame;
     use http_body_util::BodyExt;
     use hyper::client::conn::http2;
+    use hyper_util::rt::TokioExecutor;
     use quorate_telemetry::traffic::Totals;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, UnixStream};

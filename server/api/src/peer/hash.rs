@@ -20,9 +20,9 @@ use crate::{admin, status};
 const MAX_REQUEST_BYTES: usize = 4 << 10;
 
 /// Computes the hash on a background thread, because it is slow.
-async fn compute_hash(store: &Store, revision: i64) -> Result<Result<HashKv, store::Error>, Status> {
+async fn compute_hash(store: &Store, revision: i64, is_paced: bool) -> Result<Result<HashKv, store::Error>, Status> {
     let store = store.clone();
-    let hashed = background::run("hash", move || store.hash_kv(revision)).await;
+    let hashed = background::run("hash", move || store.paced_hash_kv(revision, is_paced)).await;
     hashed.map_err(|error| Status::internal(error.to_string()))
 }
 
@@ -30,6 +30,7 @@ pub async fn hash_kv(
     raft: &Handle,
     store: &Store,
     request: peer::HashKvRequest,
+    is_paced: bool,
 ) -> Result<peer::HashKvResponse, Status> {
     let peer::HashKvRequest { revision, applied, of_compaction } = request;
     if raft.wait_applied(applied).await.is_err() {
@@ -38,7 +39,7 @@ pub async fn hash_kv(
     let found = if of_compaction {
         store.compaction_hashes().into_iter().find(|stored| stored.hash_revision == revision)
     } else {
-        match compute_hash(store, revision).await? {
+        match compute_hash(store, revision, is_paced).await? {
             Ok(hash) => Some(hash),
             Err(store::Error::Rejected(RequestError::Compacted | RequestError::FutureRevision)) => None,
             Err(error) => return Err(status::store(error)),
@@ -95,7 +96,8 @@ async fn handle(method: Method, State(member): State<Member>, headers: HeaderMap
         return admin::plain_error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
     let hashed = if member.raft().capabilities().corruption_checks {
-        compute_hash(member.store(), revision).await
+        // etcd waits only for seconds.
+        compute_hash(member.store(), revision, false).await
     } else {
         hash_for_etcd(&member, revision).await
     };

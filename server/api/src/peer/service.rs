@@ -104,7 +104,8 @@ impl Peer for Service {
 
     async fn hash_kv(&self, request: Request<peer::HashKvRequest>) -> Result<Response<peer::HashKvResponse>, Status> {
         self.admit(request.metadata())?;
-        hash::hash_kv(&self.raft, &self.store, request.into_inner()).await.map(Response::new)
+        let is_paced = request.metadata().contains_key(quorate_consensus::PACED_HEADER);
+        hash::hash_kv(&self.raft, &self.store, request.into_inner(), is_paced).await.map(Response::new)
     }
 
     async fn propose(&self, request: Request<peer::ProposeRequest>) -> Result<Response<peer::ProposeResponse>, Status> {

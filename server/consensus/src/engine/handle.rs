@@ -362,8 +362,13 @@ impl Handle {
     }
 
     /// Requests a hash of another member's key history.
-    pub async fn peer_hash_kv(&self, target: u64, request: HashKvRequest) -> Result<HashKvResponse, tonic::Status> {
-        self.0.local.transport.hash_kv(target, request).await
+    pub async fn peer_hash_kv(
+        &self,
+        target: u64,
+        request: HashKvRequest,
+        is_paced: bool,
+    ) -> Result<HashKvResponse, tonic::Status> {
+        self.0.local.transport.hash_kv(target, request, is_paced).await
     }
 
     /// Returns the latest policy format that another member can apply. `None` if it is unreachable.

@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 
 use super::{Traffic, Transport};
 use crate::error::Error;
+use crate::headers::PACED_HEADER;
 use crate::membership::change::Change;
 
 /// Generous, because hashing a large MVCC history is slow. If the peer is down, the connection fails sooner.
@@ -108,9 +109,14 @@ impl Transport {
         &self,
         target: u64,
         request: peer::HashKvRequest,
+        is_paced: bool,
     ) -> Result<peer::HashKvResponse, Status> {
         let mut client = self.grpc_client(target, &[], Traffic::Forward)?;
-        let response = tokio::time::timeout(HASH_TIMEOUT, client.hash_kv(self.request(target, request))).await;
+        let mut request = self.request(target, request);
+        if is_paced {
+            request.metadata_mut().insert(PACED_HEADER, tonic::metadata::MetadataValue::from_static("true"));
+        }
+        let response = tokio::time::timeout(HASH_TIMEOUT, client.hash_kv(request)).await;
         response.map_err(|_| Status::deadline_exceeded("the hash request timed out"))?.map(tonic::Response::into_inner)
     }
 

@@ -12,6 +12,7 @@ use openraft::errors::{NetworkError, StreamingError, Unreachable};
 use openraft::raft::SnapshotResponse;
 use quorate_format::go_size::format_size;
 use quorate_machine::disk::{Disk, File};
+use quorate_machine::pacing::Pacer;
 use quorate_machine::threads;
 use quorate_proto::peer;
 use quorate_proto::peer::peer_client::PeerClient;
@@ -81,7 +82,8 @@ pub async fn send(
     let missing = (0..).zip(files).filter(|(number, _)| !reused.contains(number)).collect();
 
     let (progress, progressed) = watch::channel(());
-    let reading = ChunkReader { disk, dir, missing, source: None, offset: 0, progress };
+    let reading =
+        ChunkReader { disk, dir, missing, source: None, offset: 0, progress, pacer: Pacer::for_transfer("catch-up") };
     let reader = threads::feed(reading, chunks);
     let refused = |status: Status| {
         if status.code() == Code::DataLoss {
@@ -165,6 +167,7 @@ struct ChunkReader {
     /// Read offset in the current file.
     offset: u64,
     progress: watch::Sender<()>,
+    pacer: Pacer,
 }
 
 impl Iterator for ChunkReader {
@@ -193,6 +196,7 @@ impl ChunkReader {
         source.read_exact_at(&mut data, offset)?;
         self.source = Some(source);
         self.offset += data.len() as u64;
+        self.pacer.pace(data.len());
         let data = Bytes::from(data);
         let crc32c = crc32c::crc32c(&data);
         let chunk = Chunk::Data(peer::SnapshotData { file: number, offset, data, crc32c });

@@ -85,14 +85,17 @@ impl CorruptionChecker {
         members.filter(|id| *id != self.local_id()).collect()
     }
 
-    /// Compares the whole history at the current revision.
-    pub async fn compare_now(&self) -> Result<Comparison, Error> {
+    /// Compares the whole history at the current revision. With `is_paced`, the first attempt yields to the WAL.
+    pub async fn compare_now(&self, is_paced: bool) -> Result<Comparison, Error> {
         let mut attempt = 1;
         loop {
             self.raft.read_barrier().await?;
             let (request, others) = (self.current_request(), self.peer_ids());
-            let (local, responses) =
-                tokio::join!(self.local_hash(request.revision), self.fetch_hashes(&others, request));
+            let is_paced = is_paced && attempt == 1;
+            let (local, responses) = tokio::join!(
+                self.local_hash(request.revision, is_paced),
+                self.fetch_hashes(&others, request, is_paced)
+            );
             let local = match local {
                 Err(Error::Store(store::Error::Rejected(RequestError::Compacted))) if attempt < MAX_ATTEMPTS => {
                     attempt += 1;
@@ -114,7 +117,7 @@ impl CorruptionChecker {
         let deadline = Instant::now() + self.raft.request_timeout();
         let mut backoff = RETRY_BACKOFF;
         loop {
-            let comparison = self.compare_now().await?;
+            let comparison = self.compare_now(false).await?;
             let is_decided = comparison.verdict() != Verdict::NoMajority || comparison.skipped.is_empty();
             if is_decided || Instant::now() > deadline {
                 return Ok(comparison);
@@ -126,13 +129,13 @@ impl CorruptionChecker {
     /// Compares the hashes that all members have stored at a compaction.
     pub async fn compare_compaction(&self, local: HashKv) -> Result<Comparison, Error> {
         let request = HashKvRequest { revision: local.hash_revision, of_compaction: true, ..self.current_request() };
-        let responses = self.fetch_hashes(&self.peer_ids(), request).await;
+        let responses = self.fetch_hashes(&self.peer_ids(), request, false).await;
         self.compare(local, responses).await
     }
 
     /// Returns whether any of these members responds to a hash request for the current revision.
     pub async fn any_responds(&self, members: &[u64]) -> bool {
-        self.fetch_hashes(members, self.current_request()).await.iter().any(|(_, response)| response.is_ok())
+        self.fetch_hashes(members, self.current_request(), false).await.iter().any(|(_, response)| response.is_ok())
     }
 
     /// Builds a hash request for the current revision. The revision is read before the applied index, so that the index
@@ -142,17 +145,19 @@ impl CorruptionChecker {
         HashKvRequest { revision, applied: self.store.applied().index, of_compaction: false }
     }
 
-    async fn local_hash(&self, revision: i64) -> Result<HashKv, Error> {
+    async fn local_hash(&self, revision: i64, is_paced: bool) -> Result<HashKv, Error> {
         let store = self.store.clone();
-        Ok(background::run("hash", move || store.hash_kv(revision)).await??)
+        Ok(background::run("hash", move || store.paced_hash_kv(revision, is_paced)).await??)
     }
 
     async fn fetch_hashes(
         &self,
         members: &[u64],
         request: HashKvRequest,
+        is_paced: bool,
     ) -> Vec<(u64, Result<HashKvResponse, Status>)> {
-        join_all(members.iter().map(async |member| (*member, self.raft.peer_hash_kv(*member, request).await))).await
+        join_all(members.iter().map(async |member| (*member, self.raft.peer_hash_kv(*member, request, is_paced).await)))
+            .await
     }
 
     /// Compares the peers' HashKV responses with the local hash. A peer whose revision exceeds the cluster's committed

@@ -14,7 +14,7 @@ pub async fn periodic_corruption_check(checker: CorruptionChecker, interval: Opt
         if !checker.raft.is_leader() {
             continue;
         }
-        match checker.compare_now().await {
+        match checker.compare_now(true).await {
             Ok(comparison) => {
                 comparison.log_skipped();
                 // If an alarm can't be raised, the next comparison tries again.

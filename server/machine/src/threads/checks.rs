@@ -1,12 +1,13 @@
-//! Development builds check that nothing delays the async runtime, whose threads send the heartbeats.
+//! Development builds check that nothing delays the async runtime, whose main thread sends the heartbeats.
 
 use std::backtrace::Backtrace;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
+
+use super::cpu_clock::CpuClock;
 
 /// Interval of the timer whose delay is measured, like that of the heartbeats.
 const TIMER_INTERVAL: Duration = Duration::from_millis(100);
@@ -21,7 +22,7 @@ thread_local! {
 }
 
 /// Subjects a runtime's workers to the checks, and this thread, which will call `block_on`.
-pub fn mark_runtime_threads(builder: &mut tokio::runtime::Builder) {
+pub(super) fn mark_runtime_threads(builder: &mut tokio::runtime::Builder) {
     if cfg!(debug_assertions) {
         IS_RUNTIME_THREAD.set(true);
         // Unlike `on_thread_start`, this doesn't run on blocking threads.
@@ -62,29 +63,20 @@ impl Drop for RuntimeChecks {
 }
 
 async fn log_long_computations() {
+    let Ok(clock) = CpuClock::of_current_thread() else { return };
     loop {
-        let delay = timer_delay().await;
+        let delay = timer_delay(clock).await;
         if delay > MAX_TIMER_DELAY {
             tracing::warn!(?delay, "a long computation delayed the async runtime");
         }
     }
 }
 
-/// Returns a lower bound of the CPU time that this thread used while a timer was due. Other processes add nothing.
-async fn timer_delay() -> Duration {
-    let (id, before) = (thread::current().id(), thread_cpu_time());
+/// Returns a lower bound of the CPU time that the main thread used while a timer was due. Other processes add nothing.
+async fn timer_delay(clock: CpuClock) -> Duration {
+    let before = clock.read();
     tokio::time::sleep(TIMER_INTERVAL).await;
-    if thread::current().id() != id {
-        return Duration::ZERO;
-    }
-    thread_cpu_time().saturating_sub(before + TIMER_INTERVAL)
-}
-
-fn thread_cpu_time() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer refers to one `timespec`, which outlives the call. After a failure, it is still zero.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+    clock.read().saturating_sub(before + TIMER_INTERVAL)
 }
 
 #[cfg(test)]
@@ -108,12 +100,13 @@ mod tests {
 
     #[tokio::test]
     async fn timer_delay_counts_only_cpu_time() {
-        let pause = async { thread::park_timeout(2 * TIMER_INTERVAL) };
-        assert_eq!(tokio::join!(biased; timer_delay(), pause).0, Duration::ZERO);
+        let clock = CpuClock::of_current_thread().unwrap();
+        let pause = async { std::thread::park_timeout(2 * TIMER_INTERVAL) };
+        assert_eq!(tokio::join!(biased; timer_delay(clock), pause).0, Duration::ZERO);
         let compute = async {
-            let end = thread_cpu_time() + 2 * TIMER_INTERVAL;
-            while thread_cpu_time() < end {}
+            let end = clock.read() + 2 * TIMER_INTERVAL;
+            while clock.read() < end {}
         };
-        assert!(tokio::join!(biased; timer_delay(), compute).0 >= TIMER_INTERVAL);
+        assert!(tokio::join!(biased; timer_delay(clock), compute).0 >= TIMER_INTERVAL);
     }
 }

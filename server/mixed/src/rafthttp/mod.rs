@@ -312,12 +312,12 @@ mod tests {
     }
 
     /// Adds a peer that serves the streams sent to the channel in turn, and refuses other requests. The first is silent.
-    async fn node_with_silent_peer() -> (Node, Arc<Peer>, std::sync::mpsc::Sender<Body>) {
+    async fn node_with_silent_peer() -> (Node, Arc<Peer>, std::sync::mpsc::SyncSender<Body>) {
         let timing = Timing::new(Duration::from_millis(10), Duration::from_millis(100));
         let timing = Timing { inactivity: Duration::from_millis(200), connect: TIMEOUT, ..timing };
         let (node, mut headers) = (Node::start_with(7, 1, timing).await, http::HeaderMap::new());
         Node::start(7, 2).await.transport.0.local.add_headers(&mut headers);
-        let (streams, unserved) = std::sync::mpsc::channel();
+        let (streams, unserved) = std::sync::mpsc::sync_channel(16);
         streams.send(silent_stream()).unwrap();
         let unserved = Arc::new(Mutex::new(unserved));
         let stream = move || std::future::ready((headers, unserved.lock().try_recv().or(Err(StatusCode::NOT_FOUND))));

@@ -29,6 +29,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The configuration, storage and network of one simulated process.
 pub struct Host {
     pub config: Config,
+    /// Makes the start find any injected corruption.
+    pub verifies_all: bool,
     pub engine: FakeEngine,
     pub wal_writer: WalWriterSlot,
     pub interface: Interface,
@@ -61,7 +63,8 @@ pub fn listener_options() -> listener::Options {
 
 impl recovery::Host for Host {
     fn wal_options(&self) -> wal::Options {
-        disk::wal_options(self.engine.disk())
+        let verified_segments = (!self.verifies_all).then(|| (kernel::random() % 3) as usize);
+        wal::Options { verified_segments, ..disk::wal_options(self.engine.disk()) }
     }
 
     fn store_options(&self) -> store::Options {
@@ -86,6 +89,9 @@ impl recovery::Host for Host {
             watch,
             revision_buffer_bytes,
             compaction_hashes,
+            reads_all_rows: self.verifies_all,
+            // About half of the processes keep an index log.
+            index_log_min_bytes: 64 << (kernel::random() % 16),
             ..store::Options::default()
         }
     }

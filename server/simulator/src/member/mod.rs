@@ -135,8 +135,10 @@ impl Member {
         network.power_on(self.host);
         self.hardware.power_on();
         let state = Rc::<RefCell<ProcessState>>::default();
+        let config = self.flags.config(self.host)?;
         let host = Host {
-            config: self.flags.config(self.host)?,
+            verifies_all: config.force_new_cluster || self.corrupted_at.is_some(),
+            config,
             engine: self.disk.new_engine(),
             wal_writer: self.disk.wal_writer(),
             interface: Interface { network: network.clone(), host_id: self.host },
@@ -156,7 +158,7 @@ impl Member {
     }
 
     /// Returns whether the member is free of injected corruption: either none was injected, or the member has started
-    /// successfully since. Startup verifies all data, so it succeeds only after any corruption is repaired.
+    /// successfully since. That start verifies all data, so it succeeds only after any corruption is repaired.
     pub fn is_intact(&self) -> bool {
         let has_started = |process: &Process| process.state.borrow().components.is_some();
         let checked = self.process.as_ref().filter(|process| has_started(process)).map(|process| process.started_at);

@@ -25,12 +25,16 @@ use crate::watch::Hub;
 /// A write batch ends with the entry that reaches this size. Small entries can write many bytes: a put may keep a large
 /// value, and a delete may cover many keys.
 const WRITE_BATCH_BYTES: usize = 4 << 20;
+/// The index log lags by at most this fraction of its minimum size, which a start reads with the values.
+const INDEX_LOG_LAG_DIVISOR: usize = 4;
 
 /// The only writer of a store. Dropping it stops the store's background work, but reads still work.
 pub struct Writer {
     shared: Arc<Shared>,
     hub: Hub,
     compactor: Compactor,
+    /// Written since the compactor was last woken.
+    unlogged_bytes: usize,
     refusal_log: RefusalLog,
     mixed_rows: Vec<MixedRow>,
     /// Returns the index of the last entry that is fsynced to the WAL.
@@ -43,6 +47,7 @@ impl Writer {
             shared,
             hub,
             compactor,
+            unlogged_bytes: 0,
             refusal_log: RefusalLog::default(),
             mixed_rows: Vec::new(),
             logged: Box::new(|| u64::MAX),
@@ -131,7 +136,7 @@ impl Writer {
             execution.write_meta(meta::TERMS, Some(terms));
         }
         self.write_progress(&mut execution);
-        let Execution { batch, frames, counts, .. } = execution;
+        let Execution { batch, frames, counts, bytes, .. } = execution;
         debug_assert!(
             frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
             "each new revision is published once and completely"
@@ -145,7 +150,9 @@ impl Writer {
             self.hub.publish(frames);
             debug_assert!(self.hub.revision() >= self.shared.revision(), "watchers learn of a write before its client");
         }
-        if compacts {
+        self.unlogged_bytes += bytes;
+        if compacts || self.unlogged_bytes >= self.shared.options.index_log_min_bytes / INDEX_LOG_LAG_DIVISOR {
+            self.unlogged_bytes = 0;
             self.compactor.wake();
         }
         drop(guard);

@@ -169,6 +169,11 @@ pub trait Backend: View {
         self.rows(keys).ok()?.into_iter().collect()
     }
 
+    /// Returns whether every SST file has the size that the `MANIFEST` records. Opening a database may skip some files.
+    fn has_all_sst_files(&self) -> bool {
+        true
+    }
+
     /// Blocks during a write stall (backpressure from flushes and compactions), so that the next [`Backend::write`]
     /// doesn't block.
     fn wait_writable(&self) -> Result<(), Error>;

@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use super::RocksBackend;
+use super::{Backend, RocksBackend};
 use crate::error::Error;
 use crate::options::Options;
 use crate::snapshot::store_dir::StoreDir;

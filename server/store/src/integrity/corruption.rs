@@ -2,13 +2,19 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::error::Error;
+use crate::index_log::LogDir;
 
 /// Records the first corruption that is found and notifies waiters. Clones share the same state.
 #[derive(Debug, Clone)]
-pub struct CorruptionTracker(Arc<watch::Sender<Option<RecordedError>>>);
+pub struct CorruptionTracker {
+    found: Arc<watch::Sender<Option<RecordedError>>>,
+    /// Recovery relies on the next start to find the corruption again, so that start must read all rows.
+    index_log: Arc<Mutex<Option<LogDir>>>,
+}
 
 #[derive(Debug, Clone)]
 struct RecordedError {
@@ -19,7 +25,7 @@ struct RecordedError {
 
 impl Default for CorruptionTracker {
     fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(None)))
+        Self { found: Arc::new(watch::Sender::new(None)), index_log: Arc::default() }
     }
 }
 
@@ -30,12 +36,17 @@ impl CorruptionTracker {
         let is_data_loss = error.is_data_loss();
         if (is_data_loss || error.is_unreadable()) && self.record(quorate_format::error_chain(error), !is_data_loss) {
             tracing::error!(error = error as &dyn std::error::Error, "the store of this member is corrupt");
+            self.index_log.lock().iter().for_each(|index_log| index_log.clear(None));
         }
+    }
+
+    pub(crate) fn set_index_log(&self, index_log: Option<LogDir>) {
+        *self.index_log.lock() = index_log;
     }
 
     /// Records an error. Returns false if an earlier error takes precedence.
     fn record(&self, reason: String, may_be_transient: bool) -> bool {
-        self.0.send_if_modified(|found| {
+        self.found.send_if_modified(|found| {
             let is_new = found.as_ref().is_none_or(|found| found.may_be_transient && !may_be_transient);
             if is_new {
                 *found = Some(RecordedError { reason, may_be_transient });
@@ -47,21 +58,21 @@ impl CorruptionTracker {
     /// Returns whether the recorded error is only an I/O error on a read. The caller should retry before it discards
     /// the store.
     pub fn may_be_transient(&self) -> bool {
-        self.0.borrow().as_ref().is_some_and(|found| found.may_be_transient)
+        self.found.borrow().as_ref().is_some_and(|found| found.may_be_transient)
     }
 
     /// Clears the recorded error after it proved transient.
     pub fn clear(&self) {
-        self.0.send_replace(None);
+        self.found.send_replace(None);
     }
 
     pub fn reason(&self) -> Option<String> {
-        self.0.borrow().as_ref().map(|found| found.reason.clone())
+        self.found.borrow().as_ref().map(|found| found.reason.clone())
     }
 
     /// Waits until corruption is found, and returns its description.
     pub async fn wait(&self) -> String {
-        match self.0.subscribe().wait_for(Option::is_some).await.map(|found| found.clone()) {
+        match self.found.subscribe().wait_for(Option::is_some).await.map(|found| found.clone()) {
             Ok(Some(found)) => found.reason,
             // Unreachable: the channel can't close, because `self` holds its sender.
             _ => std::future::pending().await,

@@ -1,4 +1,5 @@
-//! Physical MVCC compaction: deletes compacted revisions in small steps on a background thread.
+//! Physical MVCC compaction: deletes compacted revisions in small steps on a background thread. Between compactions,
+//! that thread extends the index log.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_format::go_size::format_size;
 use quorate_machine::mark;
+use quorate_machine::pacing::Pacer;
 use quorate_machine::threads::{NextStep, Worker};
 
 use super::row::RowKey;
@@ -17,6 +19,7 @@ use super::span::SpanChecksum;
 use super::{hash, history};
 use crate::backend::{Backend, Batch, Family};
 use crate::error::Error;
+use crate::index_log::LogWriter;
 use crate::shared::Shared;
 use crate::size::row_bytes;
 use crate::state::meta;
@@ -29,12 +32,12 @@ const STEP_ROWS: usize = 64;
 pub struct Compactor(Worker);
 
 impl Compactor {
-    pub(crate) fn start(shared: Arc<Shared>) -> io::Result<Self> {
-        let mut compaction = CompactionLoop { shared, running: None };
+    pub(crate) fn start(shared: Arc<Shared>, index_log: LogWriter) -> io::Result<Self> {
+        let mut compaction = CompactionLoop { shared, index_log, running: None, pacer: None };
         Worker::start("compaction", move || compaction.step()).map(Self)
     }
 
-    /// Notifies the thread that there may be rows to remove.
+    /// Notifies the thread that there may be rows to remove or to log.
     pub(crate) fn wake(&self) {
         self.0.wake();
     }
@@ -49,19 +52,36 @@ impl Compactor {
 /// Removes rows until the last compaction is finished.
 struct CompactionLoop {
     shared: Arc<Shared>,
+    index_log: LogWriter,
     /// The running job and its start time.
     running: Option<(CompactionJob, Instant)>,
+    /// `None` while the thread waits for work.
+    pacer: Option<Pacer>,
 }
 
 impl CompactionLoop {
     fn step(&mut self) -> NextStep {
-        self.try_step().unwrap_or_else(|error| {
+        let mut pacer = self.pacer.take().unwrap_or_else(|| Pacer::for_scan("compaction"));
+        let next = self.try_step().unwrap_or_else(|error| {
             // The next compaction or restart retries the removal.
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
+            self.index_log.discard();
             self.shared.options.corruption.report(&error);
             self.shared.failed_compaction.send_replace(self.shared.read().compacted);
             NextStep::Wait
-        })
+        });
+        let NextStep::Pause(pause) = next else { return next };
+        let is_awaited = self.running.is_some() && self.shared.failed_compaction.receiver_count() > 0;
+        if is_awaited {
+            return NextStep::Pause(Duration::ZERO);
+        }
+        // A compaction that the next one already waits for is too slow for the writes.
+        if self.running.as_ref().is_some_and(|(job, _)| self.shared.read().compacted > job.target) {
+            return NextStep::Pause(pause);
+        }
+        let pause = pause.max(pacer.end_step());
+        self.pacer = Some(pacer);
+        NextStep::Pause(pause)
     }
 
     fn try_step(&mut self) -> Result<NextStep, Error> {
@@ -69,15 +89,11 @@ impl CompactionLoop {
             Some(running) => running,
             None => match self.start_job()? {
                 Some(job) => (job, Instant::now()),
-                None => return Ok(NextStep::Wait),
+                None => return Ok(self.extend_index_log()),
             },
         };
-        if !job.step(&self.shared)? {
+        if !job.step(&self.shared, &mut self.index_log)? {
             self.running = Some((job, started));
-            let is_hurried = self.shared.failed_compaction.receiver_count() > 0;
-            if is_hurried {
-                return Ok(NextStep::Pause(Duration::ZERO));
-            }
             // `compaction_pause` applies per batch of rows, and a batch takes several steps. Sleep for a share of it
             // after every step. Otherwise this thread would reacquire the store's locks at once and starve clients.
             let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);
@@ -99,6 +115,15 @@ impl CompactionLoop {
         );
         // Another compaction may be waiting.
         Ok(NextStep::Pause(Duration::ZERO))
+    }
+
+    fn extend_index_log(&mut self) -> NextStep {
+        self.index_log.step(&self.shared).unwrap_or_else(|error| {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot extend the index log");
+            self.index_log.discard();
+            self.shared.options.corruption.report(&error);
+            NextStep::Wait
+        })
     }
 
     fn start_job(&self) -> Result<Option<CompactionJob>, Error> {
@@ -196,7 +221,7 @@ impl CompactionJob {
             self.pending = self.scan(limit)?.into();
             self.is_last_batch = self.pending.len() < limit;
             if let Some(end) = self.pending.back() {
-                self.from = [end.row.as_bytes(), &[0]].concat();
+                self.from = end.row.successor();
             }
         }
         let rows = self.pending.drain(..STEP_ROWS.min(self.pending.len())).collect();
@@ -204,7 +229,7 @@ impl CompactionJob {
     }
 
     /// Removes the rows of one step. Returns true if the job is finished, or if a snapshot has replaced the store.
-    fn step(&mut self, shared: &Shared) -> Result<bool, Error> {
+    fn step(&mut self, shared: &Shared, index_log: &mut LogWriter) -> Result<bool, Error> {
         let started = Instant::now();
         let (scanned, last) = self.next_rows(shared.options.compaction_batch_rows.max(1))?;
 
@@ -230,7 +255,9 @@ impl CompactionJob {
         removed.extend(superseded);
         let rows = removed.len() as u64;
         self.removed_rows += rows;
-        self.remove_from_backend(shared, removed, last)?;
+        let mut batch = self.removal(removed, last);
+        index_log.log_removal(&mut batch, self.generation, if last { self.target } else { self.finished });
+        shared.write_in_background(&*self.backend, batch)?;
         if !self.publish(shared, bytes, last) {
             return Ok(true);
         }
@@ -271,7 +298,7 @@ impl CompactionJob {
         Some(UnindexedRows { rows, bytes, superseded, index_held: locked_at.elapsed() })
     }
 
-    fn remove_from_backend(&self, shared: &Shared, removed: Vec<RowKey>, last: bool) -> Result<(), Error> {
+    fn removal(&self, removed: Vec<RowKey>, last: bool) -> Batch {
         let mut batch = Batch { removed, ..Batch::default() };
         if let Some(span) = &self.span {
             batch.others.push((Family::Meta, Bytes::from_static(meta::SPAN.as_bytes()), Some(span.encode())));
@@ -280,12 +307,7 @@ impl CompactionJob {
             let name = Bytes::from_static(meta::FINISHED.as_bytes());
             batch.others.push((Family::Meta, name, Some(meta::encode_number(self.target))));
         }
-        let _guard = shared.lock_writer()?;
-        self.backend.write(batch).inspect_err(|error| {
-            if error.is_out_of_space() {
-                shared.options.disk_full_gate.wait_for_restart();
-            }
-        })
+        batch
     }
 
     /// Publishes the store's new size, and whether the job is finished. Returns false if a snapshot has replaced the

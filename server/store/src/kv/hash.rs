@@ -1,8 +1,10 @@
 //! etcd's Hash and HashKV, which members compare to detect corruption.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use quorate_format::{hash_kv::Hasher, revision::RevisionKey};
+use quorate_machine::pacing::Pacer;
 
 use super::{
     index::KeyRange,
@@ -22,6 +24,8 @@ const CHUNK_ROWS: usize = 512;
 /// Maximum number of attempts to hash the current revision. A compaction may interrupt an attempt, so the last one
 /// locks the state for its whole duration.
 const MAX_ATTEMPTS: usize = 8;
+/// A hash is paced for at most this long. The member that compares the hashes waits twice as long for a peer.
+pub(crate) const MAX_PACED_TIME: Duration = Duration::from_secs(300);
 /// Number of compactions whose hashes are kept, as in etcd.
 const MAX_COMPACTION_HASHES: usize = 10;
 
@@ -46,10 +50,12 @@ pub struct HashKv {
 /// If no key is live, etcd also hashes compacted rows that aren't physically deleted yet. This function never does,
 /// because the hash would then depend on the time of the call. Under etcd's rules, it returns what etcd does once
 /// those rows are deleted.
-pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
+///
+/// Only the first attempt uses `pacer`, so that a slow hash doesn't end up locking the state.
+pub(crate) fn hash_kv(shared: &Shared, revision: i64, mut pacer: Option<Pacer>) -> Result<HashKv, Error> {
     let mut attempt = 1;
     loop {
-        match try_hash_kv(shared, revision, attempt == MAX_ATTEMPTS) {
+        match try_hash_kv(shared, revision, attempt == MAX_ATTEMPTS, pacer.take()) {
             Err(Error::Rejected(RequestError::Compacted)) if revision <= 0 && attempt < MAX_ATTEMPTS => attempt += 1,
             result => return result,
         }
@@ -58,7 +64,7 @@ pub(crate) fn hash_kv(shared: &Shared, revision: i64) -> Result<HashKv, Error> {
 
 /// Calculates the hash once. Fails if a compaction passes `revision` in the meantime. `hold_lock` prevents this: it
 /// locks the state, so that writers have to wait.
-fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv, Error> {
+fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool, pacer: Option<Pacer>) -> Result<HashKv, Error> {
     let state = shared.read();
     let (now, compacted, generation) = (state.revision, state.compacted, state.generation);
     let prev_compacted = if revision > 0 && revision == compacted { state.compacted_before } else { None };
@@ -80,8 +86,8 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold_lock: bool) -> Result<HashKv
     let kept_at = if hashes_all { compacted } else { revision };
     let is_stale = |state: &State| state.generation != generation || state.compacted > kept_at;
     let hash = match &held {
-        Some(state) => hash_rows(&*snapshot, compacted, revision, kept_at, span, |each| each(state))?,
-        None => hash_rows(&*snapshot, compacted, revision, kept_at, span, |each| {
+        Some(state) => hash_rows(&*snapshot, compacted, revision, kept_at, span, pacer, |each| each(state))?,
+        None => hash_rows(&*snapshot, compacted, revision, kept_at, span, pacer, |each| {
             let state = shared.read();
             if is_stale(&state) {
                 return Err(RequestError::Compacted.into());
@@ -103,7 +109,8 @@ pub(super) fn store_compaction_hash(shared: &Shared, finished: i64, target: i64,
         (state.revision, state.backend.clone(), kept_at)
     };
     let snapshot = backend.snapshot();
-    let hash = hash_rows(&*snapshot, finished, target, kept_at, None, |each| {
+    // Not paced: it reads the whole history for each compaction, so later compactions would queue up behind it.
+    let hash = hash_rows(&*snapshot, finished, target, kept_at, None, None, |each| {
         let state = shared.read();
         if state.generation != generation { Err(RequestError::Compacted.into()) } else { each(&state) }
     });
@@ -140,6 +147,7 @@ fn hash_rows(
     revision: i64,
     kept_at: i64,
     span: Option<SpanChecksum>,
+    pacer: Option<Pacer>,
     with_state: impl Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>,
 ) -> Result<u32, Error> {
     let mut hashing = RowHasher {
@@ -147,6 +155,7 @@ fn hash_rows(
         compacted,
         kept_at,
         pending: Vec::with_capacity(CHUNK_ROWS),
+        pacer,
         with_state,
     };
     let end = revision.checked_add(1).map(RowKey::bound);
@@ -168,6 +177,7 @@ struct RowHasher<F> {
     /// Buffered rows at or below the compact revision. Whether such a row is hashed depends on a lookup in the key
     /// index, and these lookups are batched.
     pending: Vec<(RevisionKey, Vec<u8>)>,
+    pacer: Option<Pacer>,
     with_state: F,
 }
 
@@ -179,6 +189,9 @@ impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> Ro
     }
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        if let Some(pacer) = &mut self.pacer {
+            pacer.pace(key.len() + value.len());
+        }
         let row = RevisionKey::parse(key).map_err(|error| {
             Error::Corrupt(format!("the history contains a row whose key is not a revision: {error}"))
         })?;

@@ -43,6 +43,11 @@ impl RowKey {
         &self.bytes[..usize::from(self.length)]
     }
 
+    /// Returns the smallest key after this one.
+    pub fn successor(&self) -> Vec<u8> {
+        [self.as_bytes(), &[0]].concat()
+    }
+
     /// Returns a key that is sorted before all rows of the main revision `main`, and after all rows of earlier
     /// revisions.
     pub fn bound(main: i64) -> [u8; 8] {

@@ -37,7 +37,7 @@ impl Store {
     }
 
     /// Reads the rows of a checkpoint in `dir`, whose files must be durable, and compares them with this store's
-    /// history. This takes as long as opening a store of that size. This store stays available in the meantime.
+    /// history. It reads every value. This store stays available in the meantime.
     pub fn prepare(&self, dir: &Path) -> Result<PreparedSnapshot, Error> {
         let options = &self.shared.options;
         let mut state = open::restore(options.engine.open_read_only(dir, options)?, options)?;

@@ -1,7 +1,8 @@
 //! Manages the store's directory on disk.
 //!
 //! The database is in the subdirectory `rows-<number>` with the highest number, so one rename replaces it atomically. A
-//! directory that contains a RocksDB database itself, such as a checkpoint, is opened in place.
+//! directory that contains a RocksDB database itself, such as a checkpoint, is opened in place. `rows-0` is no
+//! database, but has the [index log](crate::index_log).
 
 use std::{
     io,
@@ -14,6 +15,7 @@ use quorate_machine::disk::Disk;
 use quorate_machine::mark;
 
 use crate::error::Error;
+use crate::index_log::LogDir;
 
 const PREFIX: &str = "rows-";
 /// Marker file in a database that was installed from another member's snapshot. It contains the snapshot's applied
@@ -33,7 +35,7 @@ impl StoreDir {
     pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Self, Error> {
         disk.create_dir(root).map_err(Error::file(root))?;
         let names = disk.list(root).map_err(Error::file(root))?;
-        let numbers = numbers(&names);
+        let numbers = numbers(&*disk, root, &names);
         let newest = numbers.iter().copied().max();
         if newest.is_none() && names.iter().any(|name| name == "CURRENT") {
             return Ok(Self { disk, root: root.to_owned(), number: None });
@@ -60,13 +62,20 @@ impl StoreDir {
 
     /// Returns the directory of the current database in `root`. Unlike [`StoreDir::open`], changes nothing.
     pub(crate) fn find_db_path(disk: Arc<dyn Disk>, root: &Path) -> Result<PathBuf, Error> {
-        let number = numbers(&disk.list(root).map_err(Error::file(root))?).into_iter().max();
+        let number = numbers(&*disk, root, &disk.list(root).map_err(Error::file(root))?).into_iter().max();
         Ok(Self { disk, root: root.to_owned(), number }.db_path())
     }
 
     /// Returns the directory of the current database.
     pub(crate) fn db_path(&self) -> PathBuf {
         self.number.map_or_else(|| self.root.clone(), |number| self.numbered_path(number))
+    }
+
+    /// Returns `None` for a database that was opened in place, or is in the log's directory.
+    pub(crate) fn index_log(&self) -> Option<LogDir> {
+        self.number
+            .filter(|number| *number > 0)
+            .map(|_| LogDir { disk: self.disk.clone(), path: self.numbered_path(0) })
     }
 
     /// Returns the position of the last snapshot installed from another member, if any.
@@ -91,6 +100,8 @@ impl StoreDir {
         let written = self.disk.write(&marker, format!("{applied}\n").as_bytes());
         written.and_then(|file| file.sync_all()).map_err(Error::file(marker))?;
         self.sync(from)?;
+        // The snapshot may stem from this store, and still name its log.
+        self.index_log().iter().for_each(|index_log| index_log.clear(None));
         let target = self.numbered_path(number + 1);
         self.disk.rename(from, &target).map_err(Error::file(target))?;
         self.sync(&self.root)?;
@@ -107,6 +118,11 @@ impl StoreDir {
     }
 }
 
-fn numbers(names: &[String]) -> Vec<u64> {
-    names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).collect()
+/// Returns the numbers of the databases. An earlier release creates one in `rows-0` if it finds only that directory.
+fn numbers(disk: &dyn Disk, root: &Path, names: &[String]) -> Vec<u64> {
+    let databases = names.iter().filter_map(|name| Some((name.strip_prefix(PREFIX)?.parse().ok()?, root.join(name))));
+    databases
+        .filter(|(number, dir)| *number > 0 || disk.exists(&dir.join("CURRENT")))
+        .map(|(number, _)| number)
+        .collect()
 }

@@ -11,7 +11,7 @@ mod leases;
 mod model;
 mod quotas;
 mod repairing;
-mod replay;
+mod restart;
 mod rules;
 mod scrubbing;
 mod snapshots;

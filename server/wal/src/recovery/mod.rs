@@ -1,4 +1,4 @@
-//! WAL recovery: replays and verifies every segment once, in order.
+//! WAL recovery: replays every segment once, in order, or an old one's summary.
 //!
 //! It distinguishes two faults:
 //! - **A torn write at the end.** The machine crashed while writing the last batch, so some sectors are zero or the
@@ -15,29 +15,31 @@
 pub(crate) mod replay;
 pub(crate) mod rewrite;
 pub(crate) mod salvage;
+mod scan;
 pub(crate) mod trailing;
 
-use std::io::BufReader;
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 use quorate_format::position::Position;
-use quorate_format::wal::{self as format, Decoder, Encoder, Record, SegmentName};
+use quorate_format::wal::{Encoder, SegmentName};
 use quorate_machine::mark;
 use replay::{Replay, Replayed};
 use rewrite::RecoveryMarker;
+use scan::{ScanResult, SegmentScan};
 use tokio::sync::{Notify, watch};
 use trailing::TrailingBytes;
 
-use super::catalog::{Catalog, SeekPointSampler, Segment};
+use super::catalog::{Catalog, SeekPointSampler};
 use super::disk::{Disk, File};
 use super::entry::{HardState, Metadata};
 use super::error::Error;
 use super::handle::Wal;
 use super::options::Options;
-use super::read::FileReader;
 use super::shared::{Shared, State};
+use super::summary::{self, Summary};
 use super::writer::pipeline::SegmentPipeline;
 use super::writer::segment::TEMPORARY_SUFFIX;
 use super::writer::synced::{self, SyncWatermark, WalOffset};
@@ -67,16 +69,12 @@ impl Recovered {
     }
 }
 
-/// Every segment begins with a CRC record and its metadata.
-const MIN_HEADER_RECORDS: usize = 2;
 /// Subdirectory that keeps etcd's original WAL after a migration. etcd's database file gets this name as a suffix.
 pub const PRE_IMPORT_NAME: &str = "before-import";
 /// Subdirectory that keeps Quorate's WAL after a conversion back to etcd's format.
 pub const PRE_REVERT_NAME: &str = "before-revert";
 /// Present if the WAL directory is a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
-/// Read buffer size during replay.
-const SCAN_BYTES: u64 = 1 << 20;
 
 impl Wal {
     /// Repairs a WAL that was copied while it was open. It then ends at the first unwritten bytes of its last segment,
@@ -100,9 +98,9 @@ fn recover(dir: &Path, options: &Options, is_live_copy: bool) -> Result<(Recover
     let marker = RecoveryMarker::create(disk, dir)?;
 
     let mut replay = Replay::new(first.first_index, options.tail_bytes);
-    let mut catalog = Catalog::default();
-    let mut sampler = SeekPointSampler::default();
-    let newest = scan_segments(disk, dir, &names, &marker, &mut replay, &mut catalog, &mut sampler)?;
+    let verified = options.verified_segments.filter(|_| !is_live_copy).unwrap_or(usize::MAX);
+    let Scanned { catalog, sampler, summaries, newest } =
+        scan_segments(disk, dir, &names, verified, &marker, &mut replay)?;
     let metadata = replay.metadata().ok_or_else(|| Error::NoSnapshotMarker(dir.to_owned()))?;
     newest.check_size(options.segment_bytes)?;
     newest.check_end(synced)?;
@@ -122,7 +120,7 @@ fn recover(dir: &Path, options: &Options, is_live_copy: bool) -> Result<(Recover
         torn_bytes,
     };
     let shared = Arc::new(shared_state(replayed, catalog, options));
-    let LastSegment { name, path, file, scanned } = newest;
+    let LastSegment { name, path, file, scanned, summary } = newest;
     let mut writer = Writer {
         _lock: lock,
         shared: shared.clone(),
@@ -142,7 +140,9 @@ fn recover(dir: &Path, options: &Options, is_live_copy: bool) -> Result<(Recover
             offset: scanned.end,
             has_records: true,
             highest_index: scanned.highest_index,
+            summary,
         },
+        summaries,
         encoder: Encoder::new(scanned.crc),
         buffer: Vec::new(),
         sampler,
@@ -159,32 +159,53 @@ fn recover(dir: &Path, options: &Options, is_live_copy: bool) -> Result<(Recover
     Ok((recovered, shared, writer))
 }
 
-/// Replays all segments in order, and returns the last one.
+/// The result of [`scan_segments`].
+struct Scanned {
+    catalog: Catalog,
+    sampler: SeekPointSampler,
+    /// The full segments that were read, oldest first.
+    summaries: VecDeque<(PathBuf, Summary)>,
+    newest: LastSegment,
+}
+
+/// Replays all segments in order. Reads at least the last one, and `verified` others before it.
 fn scan_segments(
     disk: &dyn Disk,
     dir: &Path,
     names: &[SegmentName],
+    verified: usize,
     marker: &RecoveryMarker,
     replay: &mut Replay,
-    catalog: &mut Catalog,
-    sampler: &mut SeekPointSampler,
-) -> Result<LastSegment, Error> {
-    let mut prev_crc = None;
-    let mut newest = None;
+) -> Result<Scanned, Error> {
+    let (mut catalog, mut sampler) = (Catalog::default(), SeekPointSampler::default());
+    let (mut prev_crc, mut summaries) = (None, VecDeque::new());
     for (at, name) in names.iter().enumerate() {
         let path = dir.join(name.to_string());
         let file = disk.open(&path).map_err(Error::io("open", &path))?;
-        let last_segment = at + 1 == names.len();
+        let later = &names[at + 1..];
+        let last_segment = later.is_empty();
         if last_segment {
             marker.rewrite(&file, prev_crc).map_err(Error::io("rewrite the end of", &path))?;
         }
         let mut scan =
-            SegmentScan { path, file, name: *name, last_segment, catalog: &mut *catalog, sampler: &mut *sampler };
-        let scanned = scan.run(replay, prev_crc)?;
+            SegmentScan { path, file, name: *name, last_segment, catalog: &mut catalog, sampler: &mut sampler };
+        if later.len() > verified
+            && let Some((metadata, summary)) = scan.valid_summary(disk, prev_crc, &dir.join(later[0].to_string()))
+        {
+            scan.run_summary(replay, metadata, &summary)?;
+            prev_crc = Some(summary.end.1);
+            continue;
+        }
+        let (scanned, summary) = scan.run(replay, prev_crc).inspect_err(|_| summary::remove(disk, &scan.path))?;
+        let SegmentScan { path, file, .. } = scan;
+        if last_segment {
+            let newest = LastSegment { name: *name, path, file, scanned, summary };
+            return Ok(Scanned { catalog, sampler, summaries, newest });
+        }
         prev_crc = Some(scanned.crc);
-        newest = Some(LastSegment { name: *name, path: scan.path, file: scan.file, scanned });
+        summaries.push_back((path, summary));
     }
-    newest.ok_or_else(|| Error::Missing(dir.to_owned()))
+    Err(Error::Missing(dir.to_owned()))
 }
 
 /// Builds the state shared by the handles and the writer thread.
@@ -209,6 +230,8 @@ fn shared_state(replayed: Replayed, catalog: Catalog, options: &Options) -> Shar
         not_empty: Condvar::new(),
         not_full: Notify::new(),
         failure: watch::Sender::new(None),
+        disk: options.disk.clone(),
+        has_failed_read: false.into(),
         queue_bytes_max: options.queue_bytes,
         queue_commands_max: options.queue_commands,
     }
@@ -220,6 +243,7 @@ struct LastSegment {
     path: PathBuf,
     file: Arc<dyn File>,
     scanned: ScanResult,
+    summary: Summary,
 }
 
 impl LastSegment {
@@ -267,13 +291,14 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
         listed => listed.map_err(Error::io("list WAL directory", dir))?,
     };
     let mut names = Vec::new();
-    for file in listed {
-        let path = dir.join(&file);
+    for file in &listed {
+        let path = dir.join(file);
+        let is_summary = summary::segment_of(file).is_some_and(|segment| listed.contains(&segment.to_string()));
         if let Ok(name) = file.parse::<SegmentName>() {
             names.push(name);
         } else if file.ends_with(".wal") {
             return Err(Error::BadName(path));
-        } else if rewrite::is_marker_file(&file) || synced::is_watermark_file(&file) {
+        } else if is_summary || rewrite::is_marker_file(file) || synced::is_watermark_file(file) {
             // These files have the temporary suffix, but are in use.
         } else if file.ends_with(TEMPORARY_SUFFIX) {
             mark!("wal: unfinished segment is removed");
@@ -292,84 +317,6 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
         }
     }
     Ok(names)
-}
-
-/// Scan of one segment.
-struct SegmentScan<'a> {
-    path: PathBuf,
-    file: Arc<dyn File>,
-    name: SegmentName,
-    last_segment: bool,
-    catalog: &'a mut Catalog,
-    sampler: &'a mut SeekPointSampler,
-}
-
-struct ScanResult {
-    /// End of the last whole record.
-    end: u64,
-    size: u64,
-    crc: u32,
-    highest_index: u64,
-    /// Whether the last whole record is a sync marker: a CRC record that proves all earlier records durable.
-    sealed: bool,
-    /// Why the record at `end` counts as torn, if it does.
-    torn: Option<&'static str>,
-}
-
-impl SegmentScan<'_> {
-    fn run(&mut self, replay: &mut Replay, prev_crc: Option<u32>) -> Result<ScanResult, Error> {
-        let size = self.file.size().map_err(Error::io("read", &self.path))?;
-        let mut highest_index = replay.last_index();
-        self.catalog.push_segment(Segment {
-            name: self.name,
-            path: self.path.clone(),
-            file: self.file.clone(),
-            highest_index,
-        });
-
-        let reader = BufReader::with_capacity(size.min(SCAN_BYTES) as usize, FileReader::new(self.file.clone(), 0));
-        let mut decoder = Decoder::new(reader, size, prev_crc, self.last_segment);
-        let (mut torn, mut sealed) = (None, false);
-        let mut records = 0;
-        loop {
-            let (offset, crc) = (decoder.offset(), decoder.crc());
-            let record = match decoder.next() {
-                Ok(Some(record)) => record,
-                Ok(None) => break,
-                Err(format::Error::Torn { reason, .. }) => {
-                    torn = Some(reason);
-                    break;
-                }
-                Err(format::Error::Damaged { offset, reason }) => return Err(self.corrupt(offset, reason.to_owned())),
-                Err(format::Error::Read { source, .. }) => return Err(Error::io("read", &self.path)(source)),
-            };
-            records += 1;
-            sealed = matches!(record, Record::Crc(_));
-            if let Record::Entry(entry) = &record {
-                highest_index = highest_index.max(entry.index);
-                if let Some(mark) = self.sampler.entry(entry.index, self.name.sequence, offset, crc) {
-                    self.catalog.push_seek_point(mark);
-                }
-            }
-            match replay.record(record) {
-                Ok(false) => {}
-                // A snapshot marker has discarded all earlier entries.
-                Ok(true) => self.sampler.reset(),
-                Err(reason) => return Err(self.corrupt(offset, reason)),
-            }
-        }
-        // A segment is renamed into place only after its header is fsynced, so a crash can't tear the header.
-        if records < MIN_HEADER_RECORDS {
-            return Err(self.corrupt(decoder.offset(), torn.unwrap_or("its header is missing").to_owned()));
-        }
-        self.catalog.raise_highest_index(self.name.sequence, highest_index);
-        Ok(ScanResult { end: decoder.offset(), size, crc: decoder.crc(), highest_index, sealed, torn })
-    }
-
-    fn corrupt(&self, offset: u64, reason: String) -> Error {
-        mark!("wal: replay finds a corrupt record");
-        Error::Corrupt { file: self.path.clone(), offset, reason }
-    }
 }
 
 /// Zeroes a torn write after the last complete record and returns its size in bytes.

@@ -5,6 +5,7 @@ use quorate_format::wal::{self as format, ConfState, Record};
 use quorate_machine::mark;
 
 use crate::entry::{Entry, HardState, Metadata};
+use crate::summary::Change;
 use crate::tail::TailCache;
 use crate::terms::TermIndex;
 
@@ -12,6 +13,11 @@ use crate::terms::TermIndex;
 /// discards all earlier entries, because a snapshot has replaced the Raft log. etcd's tools ignore the flag.
 pub(crate) fn reset_conf_state() -> ConfState {
     ConfState::default()
+}
+
+pub(crate) fn snapshot_change(snapshot: &format::Snapshot) -> Change {
+    let resets = snapshot.conf_state.as_ref().is_some_and(|members| *members == reset_conf_state());
+    Change::Snapshot { position: Position { term: snapshot.term, index: snapshot.index }, resets }
 }
 
 /// Validates WAL records in write order and rebuilds the Raft log from them.
@@ -73,11 +79,21 @@ impl Replay {
             }
             Record::Entry(entry) => self.apply_entry(entry).map(|()| false),
             Record::State(state) => self.apply_state(state).map(|()| false),
-            Record::Snapshot(snapshot) => {
-                let resets = snapshot.conf_state.is_some_and(|members| members == reset_conf_state());
-                Ok(self.apply_snapshot(Position { term: snapshot.term, index: snapshot.index }, resets))
-            }
+            Record::Snapshot(snapshot) => self.change(snapshot_change(&snapshot)),
             Record::Crc(_) => Ok(false),
+        }
+    }
+
+    /// Like [`Replay::record`], for a part of a segment's summary.
+    pub(super) fn change(&mut self, change: Change) -> Result<bool, String> {
+        match change {
+            Change::Snapshot { position, resets } => Ok(self.apply_snapshot(position, resets)),
+            Change::Entries { first, last_index } => {
+                // The cached entries must be the last ones.
+                self.tail.purge_through(u64::MAX);
+                (first.index..=last_index).try_for_each(|index| self.apply_position(Position { index, ..first }))?;
+                Ok(false)
+            }
         }
     }
 
@@ -108,7 +124,14 @@ impl Replay {
 
     fn apply_entry(&mut self, record: format::Entry) -> Result<(), String> {
         let entry = Entry::from_record(record);
-        let Position { term, index } = entry.position;
+        self.apply_position(entry.position)?;
+        self.tail.push(entry, 0);
+        self.tail.shrink(0);
+        Ok(())
+    }
+
+    fn apply_position(&mut self, position: Position) -> Result<(), String> {
+        let Position { term, index } = position;
         if index > self.last_index + 1 {
             return Err(format!("entry {index} follows entry {}: those between are missing", self.last_index));
         }
@@ -128,9 +151,7 @@ impl Replay {
             self.first_index = self.first_index.min(index);
         }
         self.last_index = index;
-        self.terms.push(entry.position);
-        self.tail.push(entry, 0);
-        self.tail.shrink(0);
+        self.terms.push(position);
         Ok(())
     }
 

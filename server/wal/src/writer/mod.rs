@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use pipeline::SegmentPipeline;
@@ -25,6 +26,7 @@ use super::error::WriteFailure;
 use super::options::Options;
 use super::recovery::replay::reset_conf_state;
 use super::shared::{Command, Shared, State};
+use super::summary::{self, Change, Summary};
 
 /// The single writer of the WAL. It does group commit: it encodes all queued commands into one buffer, writes and
 /// fsyncs it once, and runs the callbacks in order. Commands that arrive during the fsync form the next batch. There is
@@ -44,6 +46,8 @@ pub struct Writer {
     pub(super) metadata: Metadata,
     pub(super) pipeline: SegmentPipeline,
     pub(super) active: ActiveSegment,
+    /// The newest full segments, oldest first. Their summaries aren't written yet.
+    pub(super) summaries: VecDeque<(PathBuf, Summary)>,
     pub(super) encoder: Encoder,
     /// Encoded records that aren't written yet. Reused for each batch.
     pub(super) buffer: Vec<u8>,
@@ -83,6 +87,7 @@ pub(super) struct ActiveSegment {
     /// Whether the segment has records besides its header.
     pub(super) has_records: bool,
     pub(super) highest_index: u64,
+    pub(super) summary: Summary,
 }
 
 impl ActiveSegment {
@@ -150,6 +155,7 @@ impl Writer {
     /// Records after recovery that the whole WAL is durable. `size` is the size of the active segment.
     pub(super) fn finish_recovery(&mut self, size: u64) -> Result<(), WriteFailure> {
         self.synced.record_new_segment(self.active.wal_offset());
+        self.write_summaries();
         // Recovery has read the unused space, so readahead has cached it in large folios. Each small write and fsync
         // would visit every block of such a folio.
         self.active.file.evict_from(self.active.offset);
@@ -231,6 +237,7 @@ impl Writer {
                     let conf_state = reset.then(reset_conf_state);
                     let snapshot = Snapshot { index: position.index, term: position.term, conf_state };
                     self.put(&Record::Snapshot(snapshot))?;
+                    self.active.summary.changes.push(Change::Snapshot { position: *position, resets: *reset });
                     self.purge_sequence = self.active.name.sequence;
                     if *reset {
                         self.last_index = position.index;
@@ -314,7 +321,9 @@ impl Writer {
         let index = entry.position.index;
         debug_assert!(index <= self.last_index + 1, "replay would find a gap before entry {index}");
         let offset = self.active.offset + self.buffer.len() as u64;
-        self.seek_points.extend(self.sampler.entry(index, self.active.name.sequence, offset, self.encoder.crc()));
+        let seek_point = self.sampler.entry(index, self.active.name.sequence, offset, self.encoder.crc());
+        self.seek_points.extend(seek_point);
+        self.active.summary.add_entry(entry.position, seek_point);
         self.encoder.append_entry(&entry.to_record(), &mut self.buffer);
         self.last_index = index;
         self.active.highest_index = self.active.highest_index.max(index);
@@ -353,6 +362,9 @@ impl Writer {
         self.sync()?;
         let name = SegmentName { sequence: self.active.name.sequence + 1, first_index: self.last_index + 1 };
         let temp = self.next_segment()?;
+        let summary =
+            Summary { end: (self.active.offset, self.encoder.crc()), ..std::mem::take(&mut self.active.summary) };
+        self.summaries.push_back((self.active.path.clone(), summary));
         let header = segment::header(&mut self.encoder, self.metadata, self.state);
         let started = Instant::now();
         let (path, file) = temp.publish(&*self.options.disk, &self.dir, name, &header)?;
@@ -368,6 +380,7 @@ impl Writer {
             offset: header.len() as u64,
             has_records: false,
             highest_index: self.last_index,
+            summary: Summary::default(),
         };
         let ActiveSegment { name, path, file, highest_index, .. } = &self.active;
         state.catalog.push_segment(Segment {
@@ -378,8 +391,18 @@ impl Writer {
         });
         drop(state);
         self.synced.record_new_segment(self.active.wal_offset());
+        self.write_summaries();
         self.put_sync_marker();
         Ok(())
+    }
+
+    /// Writes the summaries of the segments that the next recovery needn't read.
+    fn write_summaries(&mut self) {
+        let verified = self.options.verified_segments.filter(|_| !self.shared.has_failed_read.load(Ordering::Relaxed));
+        let Some(verified) = verified else { return self.summaries.clear() };
+        for (segment, summary) in self.summaries.drain(..self.summaries.len().saturating_sub(verified)) {
+            summary.write(&*self.options.disk, &segment);
+        }
     }
 
     /// Returns the next preallocated segment. On a full disk, waits and retries, which is safe because no write has
@@ -425,6 +448,7 @@ impl Writer {
 
     fn sync(&self) -> Result<(), WriteFailure> {
         debug_assert!(self.buffer.is_empty(), "an fsync covers every encoded record");
+        self.options.observer.on_fsync_start();
         let started = Instant::now();
         let result = self.active.file.sync_data();
         self.options.observer.on_fsync(started.elapsed());
@@ -479,6 +503,8 @@ impl Writer {
                 tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
                 return;
             }
+            self.summaries.retain(|(segment, _)| *segment != path);
+            summary::remove(&**disk, &path);
             let mut state = self.shared.state.lock();
             debug_assert!(index <= state.purged.index, "only purged entries are removed");
             mark!("wal: purged segment is removed");

@@ -7,6 +7,7 @@ mod corruption;
 mod failed_syncs;
 mod faults;
 mod model;
+mod summaries;
 mod threads;
 
 use std::path::{Path, PathBuf};
@@ -73,7 +74,11 @@ impl TestWal {
     }
 
     fn open(disk: &MemoryDisk, segment_bytes: u64, tail_bytes: usize) -> Result<Self, Error> {
-        let (wal, recovered, writer) = Wal::open_without_thread(&dir(), options(disk, segment_bytes, tail_bytes))?;
+        Self::open_with(disk, options(disk, segment_bytes, tail_bytes))
+    }
+
+    fn open_with(disk: &MemoryDisk, options: Options) -> Result<Self, Error> {
+        let (wal, recovered, writer) = Wal::open_without_thread(&dir(), options)?;
         Ok(Self { disk: disk.clone(), wal, writer, recovered, acks: Arc::default(), next_command: 0 })
     }
 

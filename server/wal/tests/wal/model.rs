@@ -305,14 +305,20 @@ impl Harness {
     }
 
     fn reopen(&mut self, disk: &MemoryDisk) -> Result<(), TestCaseError> {
-        self.log = TestWal::open(disk, SEGMENT_BYTES, TAIL_BYTES).unwrap();
+        self.log = open(disk);
         self.model.recover(&self.log)
     }
 }
 
+/// Recovery reads each full segment from its summary, unless a power loss has taken that.
+fn open(disk: &MemoryDisk) -> TestWal {
+    TestWal::open_with(disk, Options { verified_segments: Some(0), ..options(disk, SEGMENT_BYTES, TAIL_BYTES) })
+        .unwrap()
+}
+
 fn check(actions: Vec<Action>) -> Result<(), TestCaseError> {
     let model = Model { visible: ModelLog::default(), marked: 0, replays: vec![ModelLog::default()] };
-    let mut harness = Harness { log: TestWal::new(SEGMENT_BYTES, TAIL_BYTES), model, term: 1 };
+    let mut harness = Harness { log: open(&new_disk(SEGMENT_BYTES)), model, term: 1 };
     for action in actions {
         harness.act(action)?;
         let Harness { log, model, .. } = &harness;

@@ -15,6 +15,7 @@ use quorate_consensus as consensus;
 use quorate_format::bbolt;
 use quorate_format::go_size::format_size;
 use quorate_machine::background::{self, YieldTimer};
+use quorate_machine::pacing::Pacer;
 use quorate_member::takeover::EtcdVersion;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::{self as store, Bucket, ExportMeta, ExportView, MemberRows, TAKEOVER_KEY};
@@ -25,7 +26,7 @@ use tonic::Status;
 
 use super::hasher::Hasher;
 use super::sequential::{Layout, SequentialFile};
-use crate::client::kv::large::{MAX_STALL, error_of};
+use crate::client::kv::large::{MAX_STALL, spawn_for_error};
 use crate::client::member::Member;
 use crate::{coop, status};
 
@@ -68,13 +69,13 @@ pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<ChunkStrea
 /// Ends the export if the client stops reading, because its view keeps obsolete SST files.
 fn until_stalled(mut chunks: mpsc::Receiver<Chunk>) -> impl Stream<Item = Chunk> {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
-    let forwarding = tokio::spawn(async move {
+    let forwarding = Box::pin(async move {
         while let Some(chunk) = chunks.recv().await {
             sender.send_timeout(chunk, MAX_STALL).await.map_err(|_| status::stalled_client())?;
         }
         Ok(())
     });
-    ReceiverStream::new(receiver).chain(error_of(forwarding))
+    ReceiverStream::new(receiver).chain(spawn_for_error(forwarding))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -97,13 +98,19 @@ fn send(
     etcd_version: Option<EtcdVersion>,
     chunks: &mpsc::Sender<Chunk>,
 ) -> Result<(), ExportError> {
-    let layout = export(view, etcd_version, SequentialFile::first_pass())?;
+    // The first pass isn't paced: the client gets nothing meanwhile, and may have a fixed timeout for that.
+    let check_client = |_| if chunks.is_closed() { Err(ExportError::Disconnected { remaining: 0 }) } else { Ok(()) };
+    let layout = export(view, etcd_version, SequentialFile::first_pass(), check_client)?;
     let (started, total_bytes, size) = (Instant::now(), layout.size_bytes, format_size(layout.size_bytes));
     tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
     let mut hasher = Hasher::start().map_err(ExportError::Hash)?;
     let mut writer =
         ChunkWriter { chunks, storage_version, blob: Vec::new(), remaining: total_bytes, hasher: &mut hasher };
-    let sent = export(view, etcd_version, SequentialFile::second_pass(&layout, &mut writer));
+    let mut pacer = Pacer::for_transfer("snapshot");
+    let sent = export(view, etcd_version, SequentialFile::second_pass(&layout, &mut writer), |bytes| {
+        pacer.pace(bytes);
+        Ok(())
+    });
     if chunks.is_closed() {
         return Err(ExportError::Disconnected { remaining: writer.remaining });
     }
@@ -125,11 +132,12 @@ fn send(
     Ok(())
 }
 
-/// Writes the store's buckets as a bbolt file.
+/// Writes the store's buckets as a bbolt file. Calls `before_row` with the size of each row.
 fn export(
     view: &ExportView<'_>,
     etcd_version: Option<EtcdVersion>,
     file: SequentialFile<impl Write>,
+    mut before_row: impl FnMut(usize) -> Result<(), ExportError>,
 ) -> Result<Layout, ExportError> {
     let mut database = bbolt::RowWriter::create(file)?;
     let (mut next_bucket, mut slices) = (0, YieldTimer::start());
@@ -143,6 +151,7 @@ fn export(
             next_bucket += 1;
         }
         slices.maybe_yield();
+        before_row(key.len() + value.len())?;
         match etcd_version.filter(|_| bucket == Bucket::Meta && key == b"storageVersion") {
             None => database.put(bucket.name(), key, value)?,
             Some(etcd) => {

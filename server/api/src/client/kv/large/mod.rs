@@ -26,7 +26,7 @@ pub use sections::{KvResponse, PLACEHOLDER, Section, Sections};
 use tonic::body::Body;
 use tonic::{Response, Status};
 pub use write::{reserve_for_operation, reserve_for_write};
-pub use writer::{Frames, MAX_STALL, Recipient, Writer, error_of};
+pub use writer::{Frames, MAX_STALL, Recipient, Writer, spawn_for_error};
 
 use crate::status;
 

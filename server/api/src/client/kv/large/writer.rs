@@ -8,17 +8,17 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream};
 use futures::{FutureExt, StreamExt, future};
 use quorate_activity::rate::RangePermit;
 use quorate_activity::{Client, slow};
+use quorate_machine::threads;
 use quorate_proto::EncodedKeyValue;
 use quorate_telemetry::throttle::Throttle;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::sections::{Pairs, Section, Sections};
@@ -62,18 +62,17 @@ impl Recipient {
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let (sender, frames) = mpsc::channel(1);
-        let task = tokio::spawn(
-            write(Writer { recipient: self, reservation: None, charge: None, frame: Vec::new(), sender }).boxed(),
-        );
-        coop::with_yields(ReceiverStream::new(frames), FRAME_BYTES).map(Ok).chain(error_of(task)).boxed()
+        let task =
+            write(Writer { recipient: self, reservation: None, charge: None, frame: Vec::new(), sender }).boxed();
+        coop::with_yields(ReceiverStream::new(frames), FRAME_BYTES).map(Ok).chain(spawn_for_error(task)).boxed()
     }
 }
 
-/// Returns a stream with the task's error, if it fails. Dropping the stream aborts the task.
-pub fn error_of<T>(task: JoinHandle<Result<(), Status>>) -> impl Stream<Item = Result<T, Status>> {
-    stream::once(AbortOnDropHandle::new(task)).filter_map(|result| {
-        future::ready(result.unwrap_or_else(|error| Err(Status::internal(error.to_string()))).err().map(Err))
-    })
+/// Spawns the task, and returns a stream with its error, if it fails. Dropping the stream cancels the task.
+pub fn spawn_for_error<T>(task: BoxFuture<'static, Result<(), Status>>) -> impl Stream<Item = Result<T, Status>> {
+    let (task, result) = task.remote_handle();
+    threads::spawn_movable(task);
+    stream::once(result).filter_map(|result| future::ready(result.err().map(Err)))
 }
 
 impl Writer {

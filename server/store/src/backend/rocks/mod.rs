@@ -4,14 +4,16 @@
 //! Atomic flush makes all column families on disk end at the same batch, so the stored applied position matches all
 //! stored rows.
 
+mod many_rows;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use bytes::{Bytes, BytesMut};
-use quorate_machine::background::YieldTimer;
+use bytes::Bytes;
+use many_rows::is_scattered;
 use quorate_machine::disk::{Disk, RealDisk};
 use quorate_machine::full_disk::{DiskFullGate, DiskSpace};
 use quorate_machine::threads::debug_assert_may_block;
@@ -19,7 +21,7 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::PropName;
 use rocksdb::{
     BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, FlushOptions,
-    IngestExternalFileOptions, ReadOptions, ReadTier, SstFileWriter, WriteBatch, WriteOptions,
+    IngestExternalFileOptions, LiveFile, ReadOptions, ReadTier, SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use super::settings::{BLOCK_BYTES, SST_FILE_BYTES, block_cache, family_settings, settings, write_buffer_bytes};
@@ -28,20 +30,8 @@ use crate::integrity::corruption::CorruptionTracker;
 use crate::options::Options;
 use crate::state::meta;
 
-/// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
-const MAX_STEPS_BEFORE_SEEK: u32 = 16;
-/// Number of rows in one multi-get. RocksDB splits larger ones into batches of this size.
-const MULTI_GET_ROWS: usize = 32;
 /// Maximum number of point lookups in [`Backend::cached_rows`]. More rows are left to a multi-get.
 const MAX_CACHED_LOOKUPS: usize = 128;
-/// Number of rows that are read between two calls of [`YieldTimer::maybe_yield`], which lets other threads run.
-const ROWS_PER_YIELD_CHECK: usize = 64;
-/// Sizes of the buffers for copies of rows. For each size in between, mimalloc would keep 512 KiB on each thread.
-const LARGE_CHUNK_BYTES: usize = 64 << 10;
-const MAX_SMALL_CHUNK_BYTES: usize = 8 << 10;
-/// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads
-/// need.
-const MAX_CACHED_READ_ROWS: usize = 8192;
 /// Unit of `st_blocks`.
 const DISK_BLOCK_BYTES: u64 = 512;
 /// Space that a flush needs in addition to its rows: the metadata blocks of each SST file, and the `MANIFEST` update.
@@ -133,12 +123,6 @@ impl RocksBackend {
         self.get(Family::Meta, meta::APPLIED.as_bytes())
     }
 
-    /// Returns whether every SST file has the size that the `MANIFEST` records. Opening a database may skip some files.
-    pub(crate) fn has_all_sst_files(&self) -> bool {
-        let size = |name: &str| Some(self.db.path().join(name.trim_start_matches('/')).metadata().ok()?.len());
-        self.db.live_files().is_ok_and(|files| files.iter().all(|file| size(&file.name) == Some(file.size as u64)))
-    }
-
     fn new(db: DB, dir: &Path, cache: Cache, options: Options) -> Self {
         debug_assert_may_block();
         let mut write = WriteOptions::default();
@@ -207,98 +191,6 @@ impl RocksBackend {
     fn get_with(&self, family: Family, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, Error> {
         let row = self.check_corruption(self.db.get_pinned_cf_opt(self.family(family)?, key, options))?;
         Ok(row.map(|row| Bytes::copy_from_slice(&row)))
-    }
-
-    fn rows_with(
-        &self,
-        keys: &[RowKey],
-        mut options: ReadOptions,
-        check: &SizeCheck<'_>,
-    ) -> Result<Vec<Option<Bytes>>, Error> {
-        options.fill_cache(keys.len() <= MAX_CACHED_READ_ROWS);
-        self.read_rows(keys, options, is_scattered(keys), check)
-    }
-
-    fn read_rows(
-        &self,
-        keys: &[RowKey],
-        options: ReadOptions,
-        by_multi_get: bool,
-        check: &SizeCheck<'_>,
-    ) -> Result<Vec<Option<Bytes>>, Error> {
-        let family = self.family(Family::Key)?;
-        // Read in storage order, regardless of the order of `keys`. Neighbouring rows share blocks, and the next wanted
-        // row is often one iterator step away.
-        let mut order: Vec<u32> = (0..keys.len() as u32).collect();
-        if !keys.is_sorted() {
-            order.sort_unstable_by_key(|&at| &keys[at as usize]);
-        }
-        let mut rows = vec![None; keys.len()];
-        let wanted = order.into_iter().map(|at| (at as usize, keys[at as usize].as_bytes()));
-        let (mut arena, mut yield_timer) = (RowArena::for_rows(keys.len()), YieldTimer::start());
-        let each = |at: usize, row: &[u8]| {
-            check(row.len())?;
-            rows[at] = Some(arena.copy(row));
-            if at.is_multiple_of(ROWS_PER_YIELD_CHECK) {
-                yield_timer.maybe_yield();
-            }
-            Ok(())
-        };
-        if by_multi_get {
-            self.multi_get(family, wanted.collect(), &options, each)?;
-        } else {
-            self.get_by_iterator(family, wanted, options, each)?;
-        }
-        Ok(rows)
-    }
-
-    /// Looks up the `wanted` rows in batches and passes those that exist to `each`. `wanted` must be sorted by key.
-    fn multi_get(
-        &self,
-        family: &ColumnFamily,
-        wanted: Vec<(usize, &[u8])>,
-        options: &ReadOptions,
-        mut each: impl FnMut(usize, &[u8]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        debug_assert_may_block();
-        // Each result pins its whole block in memory, so the batch size bounds the memory use.
-        for batch in wanted.chunks(MULTI_GET_ROWS) {
-            let keys = batch.iter().map(|(_, key)| *key);
-            let found = self.db.batched_multi_get_cf_opt(family, keys, true, options);
-            for ((at, _), row) in batch.iter().zip(found) {
-                if let Some(row) = self.check_corruption(row)? {
-                    each(*at, &row)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Finds the `wanted` rows with an iterator and passes those that exist to `each`. `wanted` must be sorted by key.
-    fn get_by_iterator<'k>(
-        &self,
-        family: &ColumnFamily,
-        wanted: impl Iterator<Item = (usize, &'k [u8])>,
-        options: ReadOptions,
-        mut each: impl FnMut(usize, &[u8]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let mut stored = self.db.raw_iterator_cf_opt(family, options);
-        for (at, key) in wanted {
-            let mut steps = 0;
-            while steps < MAX_STEPS_BEFORE_SEEK && stored.key().is_some_and(|stored| stored < key) {
-                stored.next();
-                steps += 1;
-            }
-            if stored.key().is_none_or(|stored| stored < key) {
-                // Check for an error before the seek, which would clear it.
-                self.check_corruption(stored.status())?;
-                stored.seek(key);
-            }
-            if let Some((_, row)) = stored.item().filter(|(stored, _)| *stored == key) {
-                each(at, row)?;
-            }
-        }
-        self.check_corruption(stored.status())
     }
 
     fn scan_with(
@@ -374,38 +266,6 @@ fn cached_read_options() -> ReadOptions {
     // Otherwise the last iterator over obsolete SST files deletes them.
     options.set_background_purge_on_iterator_cleanup(true);
     options
-}
-
-/// Returns true if `keys` are so far apart that a multi-get is cheaper than an iterator.
-fn is_scattered(keys: &[RowKey]) -> bool {
-    let mains = || keys.iter().map(|key| key.revision().main);
-    let (Some(first), Some(last)) = (mains().min(), mains().max()) else { return false };
-    (last - first) / i64::from(MAX_STEPS_BEFORE_SEEK) > keys.len() as i64
-}
-
-/// Copies rows that are read together into shared buffers. Such rows are usually freed together, and freeing few large
-/// buffers is cheap.
-struct RowArena {
-    chunk: BytesMut,
-    rows_left: usize,
-}
-
-impl RowArena {
-    fn for_rows(rows: usize) -> Self {
-        Self { chunk: BytesMut::new(), rows_left: rows }
-    }
-
-    fn copy(&mut self, row: &[u8]) -> Bytes {
-        if self.chunk.capacity() < row.len() {
-            let rest = self.rows_left.saturating_mul(row.len());
-            let fills_large_chunk = rest > LARGE_CHUNK_BYTES / 2 && row.len() <= LARGE_CHUNK_BYTES / 4;
-            let bytes = if fills_large_chunk { LARGE_CHUNK_BYTES } else { rest.min(MAX_SMALL_CHUNK_BYTES) };
-            self.chunk = BytesMut::with_capacity(bytes.max(row.len()));
-        }
-        self.rows_left = self.rows_left.saturating_sub(1);
-        self.chunk.extend_from_slice(row);
-        self.chunk.split().freeze()
-    }
 }
 
 impl View for RocksBackend {
@@ -486,6 +346,15 @@ impl Backend for RocksBackend {
         }
         // A multi-get would read data blocks from disk: `RetrieveMultipleBlocks` ignores the read tier.
         keys.iter().map(|key| self.get_with(Family::Key, key.as_bytes(), &self.cached_read).ok()?).collect()
+    }
+
+    fn has_all_sst_files(&self) -> bool {
+        let size = |name: &str| Some(self.db.path().join(name.trim_start_matches('/')).metadata().ok()?.len());
+        let Ok(mut suspects) = self.db.live_files() else { return false };
+        suspects.retain(|file| size(&file.name) != Some(file.size as u64));
+        // A RocksDB compaction may have deleted them meanwhile.
+        let is_suspect = |live: &LiveFile| suspects.iter().any(|suspect| suspect.name == live.name);
+        self.db.live_files().is_ok_and(|files| !files.iter().any(is_suspect))
     }
 
     fn wait_writable(&self) -> Result<(), Error> {
@@ -681,5 +550,25 @@ mod tests {
             assert_eq!(rocks.cached_rows(&keys), all);
             assert_eq!(rocks.corruption.reason(), None);
         }
+    }
+
+    #[test]
+    fn sst_file_that_a_compaction_deletes_is_not_missing() {
+        let (dir, rocks) = open();
+        std::thread::scope(|scope| {
+            let compacting = scope.spawn(|| {
+                for _ in 0..40 {
+                    let row = (Family::Meta, Bytes::from_static(b"name"), Some(Bytes::new()));
+                    rocks.write(Batch { others: vec![row], ..Batch::default() }).unwrap();
+                    rocks.flush().unwrap();
+                }
+            });
+            while !compacting.is_finished() {
+                assert!(rocks.has_all_sst_files());
+            }
+        });
+        rocks.compact().unwrap();
+        fs::remove_file(dir.path().join(format!("rows{}", rocks.db.live_files().unwrap()[0].name))).unwrap();
+        assert!(!rocks.has_all_sst_files());
     }
 }

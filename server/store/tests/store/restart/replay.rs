@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::{
+use super::copy_dir;
+use crate::{
     model::{Action, actions, to_request},
     *,
 };
@@ -92,17 +93,4 @@ fn replay_restores_unflushed_writes_after_crash() {
     assert_eq!((subject.value("a"), subject.store.leases()), (None, vec![]));
     assert_eq!(subject.apply_all(lost), outcomes);
     assert_eq!(subject.store.hash().unwrap(), hash);
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_dir(&entry.path(), &to);
-        } else {
-            std::fs::copy(entry.path(), to).unwrap();
-        }
-    }
 }
