@@ -4,19 +4,34 @@
 #   docker build --target etcd .       the binaries of `server`, run as root like etcd's own image
 #   docker build --target operator .   the Kubernetes operator, and quorate-backup for backup pods
 #
+# `--build-arg PGO=1` builds the server of a release, which needs less CPU time but is compiled twice. Add
+# `--build-arg PROFILES=DIR` to reuse a release's profile, from a directory in the build context.
+#
 # The binaries are static, so there is no base image. The stage `binaries` compiles them by default. With
 # `--build-context binaries=DIR`, they come from a directory populated by dev/scripts/image-root, and no image is
 # pulled. `cargo xtask images` does this for the tests.
 
-FROM docker.io/library/rust:1.95.0-bookworm AS binaries
+ARG PGO=""
+
+FROM docker.io/library/rust:1.95.0-bookworm AS compilers
 RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static ca-certificates
+
+# The training for PGO uses etcd's load generator.
+FROM compilers AS compilers-with-go
+COPY --from=docker.io/library/golang:1.26-bookworm /usr/local/go /usr/local/go
+ENV PATH=/usr/local/go/bin:$PATH
+
+FROM compilers${PGO:+-with-go} AS binaries
+ARG PGO
+ARG PROFILES=""
 WORKDIR /source
 COPY . .
 # Cache only downloads and RocksDB, whose builds are keyed by their inputs. Cargo compares mtimes, so a cached target
 # directory could supply stale artifacts from another checkout.
 RUN --mount=type=cache,id=quorate-registry,sharing=locked,target=/usr/local/cargo/registry \
     --mount=type=cache,id=quorate-rocksdb,target=/rocksdb \
-    ROCKSDB_LIB_DIR=/rocksdb make build && dev/scripts/image-root bin /
+    ROCKSDB_LIB_DIR=/rocksdb make build PGO="$PGO" PROFILES="$PROFILES" && \
+    dev/scripts/image-root bin /
 
 # The layer that `etcd` and `server` share.
 FROM scratch AS base

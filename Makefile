@@ -1,10 +1,11 @@
 # Each target lists and installs any missing packages, then calls cargo, xtask (dev/xtask) or a script.
 #
 #   make run            builds etcd and etcdctl quickly, and starts one member on 127.0.0.1:2379
-#   make build          builds all binaries into bin/, optimised and static
+#   make build          builds all binaries into bin/, optimised and static; with PGO=1, the server as `make pgo` does
 #   make pgo            builds bin/etcd as in a release, with link-time and profile-guided optimisation;
-#                       PROFILES=DIRECTORY reuses an earlier profile, also for `release` and `bench`
-#   make images         builds optimised images for this machine in bin/images-release/; REGISTRY=HOST also pushes them
+#                       PROFILES=DIRECTORY reuses an earlier profile, also with PGO=1, `release` and `bench`
+#   make images         builds optimised images for this machine in bin/images-release/; REGISTRY=HOST also pushes them;
+#                       PGO=1 as for `build`
 #   make demo           starts a Kubernetes cluster on this machine, with the operator and three members
 #   make test           runs the tests that any user can run; the last line is `N passed, M failed`
 #   make test-all       adds the tests that need root, a browser or Kubernetes;
@@ -32,6 +33,10 @@
 NEED = dev/scripts/install-packages
 XTASK = cargo xtask
 PGO_FLAGS = $(if $(PROFILES),--profiles "$(PROFILES)")
+WANTS_PGO = $(filter-out 0 no false off,$(PGO))
+OPTIONAL_PGO = $(if $(WANTS_PGO),--pgo $(PGO_FLAGS))
+# The training needs etcd's load generator.
+TRAINING = $(if $(PROFILES),,go)
 DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 
 test: override GROUPS := $(or $(GROUPS),in-process simulation-basic processes-basic)
@@ -53,16 +58,16 @@ CURRENT_PROFILE = $(strip $(foreach file,$(wildcard bin/*.profdata),$(if $(call 
 .PHONY: fuzz chaos simulate simulate-raft mutants release publish bench
 
 build:
-	@$(NEED) build
-	@$(XTASK) build
+	@$(NEED) build $(if $(WANTS_PGO),$(TRAINING))
+	@$(XTASK) build $(OPTIONAL_PGO)
 
 pgo:
-	@$(NEED) build go
+	@$(NEED) build $(TRAINING)
 	@$(XTASK) pgo $(PGO_FLAGS)
 
 images:
-	@$(NEED) images
-	@$(XTASK) release-images $(if $(REGISTRY),"$(REGISTRY)")
+	@$(NEED) images $(if $(WANTS_PGO),$(TRAINING))
+	@$(XTASK) release-images $(OPTIONAL_PGO) $(if $(REGISTRY),"$(REGISTRY)")
 
 run:
 	@$(NEED) build

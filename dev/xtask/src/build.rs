@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::arch::{self, Arch};
 use crate::files;
 use crate::paths::Paths;
+use crate::pgo::{self, Profiles};
 use crate::run::{self, Failure};
 
 /// All of our binaries, each with its package.
@@ -53,12 +54,20 @@ pub fn all() -> [&'static str; 6] {
     BINARIES.map(|(binary, _)| binary)
 }
 
-/// Builds the named binaries in release mode, or all if `names` is empty, and copies them to `bin/`.
-pub fn binaries(paths: &Paths, names: &[String]) -> Result<(), Failure> {
+/// Builds the named binaries in release mode, or all if `names` is empty, and copies them to `bin/`. With `profiles`,
+/// the server gets PGO.
+pub fn binaries(paths: &Paths, names: &[String], profiles: Option<&Profiles>) -> Result<(), Failure> {
     if let Some(unknown) = names.iter().find(|name| !all().contains(&name.as_str())) {
         return Err(Failure(format!("no binary is named {unknown}: choose from {}", all().join(", "))));
     }
-    let chosen = if names.is_empty() { all().to_vec() } else { names.iter().map(String::as_str).collect() };
+    let mut chosen = if names.is_empty() { all().to_vec() } else { names.iter().map(String::as_str).collect() };
+    if let Some(profiles) = profiles.filter(|_| chosen.contains(&"etcd")) {
+        pgo::build(paths, profiles)?;
+        chosen.retain(|name| *name != "etcd");
+        if chosen.is_empty() {
+            return Ok(());
+        }
+    }
     compile(paths, Build::Release(Arch::HOST), &chosen)?.iter().try_for_each(|executable| install(paths, executable))
 }
 
@@ -113,7 +122,7 @@ mod tests {
 
     #[test]
     fn unknown_binary_is_rejected_before_building() {
-        let Failure(text) = binaries(&Paths::find().unwrap(), &["etcdd".to_owned()]).unwrap_err();
+        let Failure(text) = binaries(&Paths::find().unwrap(), &["etcdd".to_owned()], None).unwrap_err();
         assert!(text.contains("no binary is named etcdd: choose from etcd, etcdctl"), "{text}");
     }
 }

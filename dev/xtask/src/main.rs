@@ -47,6 +47,8 @@ enum Task {
     Build {
         /// Names of the binaries. All if omitted.
         names: Vec<String>,
+        #[command(flatten)]
+        pgo: PgoChoice,
     },
     /// Builds the server as in a release, with LTO and PGO, and copies it and its profile to bin/.
     Pgo {
@@ -84,6 +86,8 @@ enum Task {
     ReleaseImages {
         /// Registry to push them to, below `quorate/`.
         registry: Option<String>,
+        #[command(flatten)]
+        pgo: PgoChoice,
     },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
     Test {
@@ -116,10 +120,27 @@ fn main() -> ExitCode {
     }
 }
 
+#[derive(clap::Args)]
+struct PgoChoice {
+    /// Builds the server as in a release, with LTO and PGO.
+    #[arg(long)]
+    pgo: bool,
+    /// Directory with the profiles of an earlier build, to use instead of training the server.
+    #[arg(long, requires = "pgo")]
+    profiles: Option<PathBuf>,
+}
+
+impl PgoChoice {
+    /// Returns `None` for a server without PGO.
+    fn read(&self) -> Result<Option<Profiles>, Failure> {
+        self.pgo.then(|| Profiles::read(self.profiles.as_deref())).transpose()
+    }
+}
+
 fn perform(task: Task) -> Result<(), Failure> {
     let paths = Paths::find()?;
     match task {
-        Task::Build { names } => build::binaries(&paths, &names),
+        Task::Build { names, pgo } => build::binaries(&paths, &names, pgo.read()?.as_ref()),
         Task::Pgo { profiles } => pgo::build(&paths, &Profiles::read(profiles.as_deref())?),
         Task::Tools { groups } => tools::build(&paths, &groups.iter().map(String::as_str).collect::<Vec<_>>()),
         Task::Clients => {
@@ -138,7 +159,9 @@ fn perform(task: Task) -> Result<(), Failure> {
                 paths.release(),
             )
         }
-        Task::ReleaseImages { registry } => release::host_images(&paths, registry.as_deref()),
+        Task::ReleaseImages { registry, pgo } => {
+            release::host_images(&paths, registry.as_deref(), pgo.read()?.as_ref())
+        }
         Task::Test { groups } => test::run(&paths, &groups),
         Task::Verify => verify::verify(&paths),
         Task::Advisories => verify::advisories(&paths),

@@ -98,7 +98,8 @@ impl Server<'_> {
             if !files::read_bytes(&path).is_ok_and(|stored| stored == profile) {
                 files::write(&path, &profile)?;
             }
-            flags.push(format!("-Cprofile-use={}", path.display()));
+            // The `cfg` makes the server log that it is this build.
+            flags.extend([format!("-Cprofile-use={}", path.display()), "--cfg=profile_use".to_owned()]);
         } else {
             eprintln!("pgo: this machine can't train the server for {}, so it gets only LTO", self.arch.name());
         }

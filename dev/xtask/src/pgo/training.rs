@@ -43,7 +43,7 @@ const MAINTENANCE: [&str; 6] = [
 
 /// Runs the load on clusters of `binary` in `dir`. The members write their counters to the directory `counters`.
 pub(super) fn run(paths: &Paths, binary: &Path, dir: &Path, counters: &Path) -> Result<(), Failure> {
-    // A member with one thread uses another tokio runtime.
+    // A member with one thread has no worker threads.
     for (scheme, threads) in [("http", 1), ("https", 4)] {
         let mut cluster = Cluster::start(Setup { paths, binary, dir: dir.join(scheme), counters, scheme, threads })?;
         load(&mut cluster)?;

@@ -113,16 +113,17 @@ pub fn build_artifacts(paths: &Paths, builds: &[Build], profiles: &Profiles, dir
     write_checksums(&release.dir)
 }
 
-/// Builds the images for this machine without PGO, as archives in `bin/images-release/`, and pushes them to `registry`.
-pub fn host_images(paths: &Paths, registry: Option<&str>) -> Result<(), Failure> {
+/// Builds the images for this machine, as archives in `bin/images-release/`, and pushes them to `registry`. With
+/// `profiles`, the server gets PGO.
+pub fn host_images(paths: &Paths, registry: Option<&str>, profiles: Option<&Profiles>) -> Result<(), Failure> {
     let registry = registry.map(image::Registry::parse).transpose()?.flatten();
     version::check_release(paths)?;
     image::check_user_ids(paths)?;
     let release = Release::from_checkout(paths, paths.bin().join("images-release"), Compression::Fast)?;
     let names: Vec<_> = build::all().into_iter().filter(|name| *name != "kubectl-quorate").collect();
-    let binaries = compile_without_pgo(paths, &release, Arch::HOST, &names)?;
     let work = release.dir.join("work");
     image::remove_dir(paths, &release.dir)?;
+    let binaries = compile_optimised(paths, &release, Arch::HOST, &names, profiles)?;
     strip(paths, Arch::HOST, binaries, &work)?;
     image::save_and_push(paths, &release, registry.as_ref(), &work)?;
     image::remove_dir(paths, &work)
@@ -148,21 +149,27 @@ fn compile(
     let binaries = match build {
         // Don't embed the commit in development builds, or every commit would recompile the server.
         Build::Development => build::compile(paths, build, &build::all())?,
-        Build::Release(_) => {
-            let others: Vec<_> = build::all().into_iter().filter(|name| *name != "etcd").collect();
-            let mut binaries = compile_without_pgo(paths, release, arch, &others)?;
-            binaries
-                .push(pgo::Server { paths, arch, commit: Some(release.short_commit()) }.build(profiles, &release.dir)?);
-            binaries
-        }
+        Build::Release(_) => compile_optimised(paths, release, arch, &build::all(), Some(profiles))?,
     };
     strip(paths, arch, binaries, work)
 }
 
-fn compile_without_pgo(paths: &Paths, release: &Release, arch: Arch, names: &[&str]) -> Result<Vec<PathBuf>, Failure> {
+/// Builds the named binaries, which include the server. With `profiles`, that gets PGO.
+fn compile_optimised(
+    paths: &Paths,
+    release: &Release,
+    arch: Arch,
+    names: &[&str],
+    profiles: Option<&Profiles>,
+) -> Result<Vec<PathBuf>, Failure> {
+    let without_pgo: Vec<_> = names.iter().copied().filter(|name| *name != "etcd" || profiles.is_none()).collect();
     let mut cargo = Build::Release(arch).command(paths)?;
     cargo.env(build::COMMIT_VARIABLE, release.short_commit());
-    Ok(build::executables(&build::messages(cargo, names)?))
+    let mut binaries = build::executables(&build::messages(cargo, &without_pgo)?);
+    if let Some(profiles) = profiles {
+        binaries.push(pgo::Server { paths, arch, commit: Some(release.short_commit()) }.build(profiles, &release.dir)?);
+    }
+    Ok(binaries)
 }
 
 /// Returns a directory of copies without debug info. The build ID is removed too, because it hashes debug info that
