@@ -156,7 +156,7 @@ mod tests {
     fn only_first_member_gets_pvc_that_fits_the_restore() {
         for case @ (backup_size, max_size, expected) in [
             (Some("10.0Gi"), None, "22704Mi"),
-            (Some("10.0Gi"), Some("20Gi"), "20480Mi"),
+            (Some("10.0Gi"), Some("20Gi"), "20Gi"),
             (Some("11.0Gi"), None, "16Gi"),
             (Some("1.0Gi"), None, "16Gi"),
             (None, None, "16Gi"),

@@ -317,7 +317,7 @@ mod tests {
         let timing = Timing { inactivity: Duration::from_millis(200), connect: TIMEOUT, ..timing };
         let (node, mut headers) = (Node::start_with(7, 1, timing).await, http::HeaderMap::new());
         Node::start(7, 2).await.transport.0.local.add_headers(&mut headers);
-        let (streams, unserved) = std::sync::mpsc::sync_channel(16);
+        let (streams, unserved) = std::sync::mpsc::sync_channel(1024);
         streams.send(silent_stream()).unwrap();
         let unserved = Arc::new(Mutex::new(unserved));
         let stream = move || std::future::ready((headers, unserved.lock().try_recv().or(Err(StatusCode::NOT_FOUND))));
