@@ -1,4 +1,4 @@
-//! A real kube-apiserver whose storage is a cluster under test, and plain HTTP calls to it.
+//! A real kube-apiserver whose storage is a cluster under test, and HTTP calls to it.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,13 +7,18 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 
 use crate::Error;
 use crate::binaries::tool;
+use crate::certs::{CertSpec, TestCa};
 use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Check};
@@ -22,18 +27,19 @@ use crate::wait::{self, Check};
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout for a call. It includes the time that the cluster may need to elect a leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// kube-apiserver closes a connection after 90 idle seconds, which would fail a request that is sent just then.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Token of the only user, which has all permissions.
 const TOKEN: &str = "e2e-admin-token";
 
-/// A kube-apiserver behind `kubectl proxy`. The proxy adds TLS and the token, so that tests can use plain HTTP.
 #[derive(Debug)]
 pub struct ApiServer {
     server: Process,
-    proxy: Process,
-    proxy_port: Port,
-    http: Client<HttpConnector, Full<Bytes>>,
-    _secure_port: Port,
+    port: Port,
+    http: HttpsClient,
 }
+
+type HttpsClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 impl ApiServer {
     /// Starts a kube-apiserver with these etcd endpoints (`host:port` or URLs) and additional flags. Its files are in
@@ -47,7 +53,10 @@ impl ApiServer {
         std::fs::write(&tokens, format!("{TOKEN},admin,admin,system:masters\n"))
             .map_err(Error::io(format!("writing {}", tokens.display())))?;
 
-        let secure_port = Port::reserve()?;
+        let mut ca = TestCa::new(&dir, "ca")?;
+        let serving = ca.sign("serving", &CertSpec::local(name))?;
+
+        let port = Port::reserve()?;
         let url = |to: &String| if to.contains("://") { to.clone() } else { format!("http://{to}") };
         let servers = endpoints.iter().map(url).collect::<Vec<_>>().join(",");
         let mut command = Command::new(tool("kube-apiserver")?);
@@ -55,8 +64,9 @@ impl ApiServer {
             .arg(format!("--etcd-servers={servers}"))
             .arg("--bind-address=127.0.0.1")
             .arg("--advertise-address=10.0.0.1")
-            .arg(format!("--secure-port={}", secure_port.number()))
-            .arg(format!("--cert-dir={}", dir.join("certificates").display()))
+            .arg(format!("--secure-port={}", port.number()))
+            .arg(format!("--tls-cert-file={}", serving.cert.display()))
+            .arg(format!("--tls-private-key-file={}", serving.key.display()))
             .arg(format!("--token-auth-file={}", tokens.display()))
             .arg("--service-account-issuer=https://kubernetes.default.svc")
             .arg(format!("--service-account-key-file={}", key.display()))
@@ -66,21 +76,7 @@ impl ApiServer {
             .arg("--disable-admission-plugins=ServiceAccount")
             .args(flags);
         let server = Process::start(name, command, &dir.join("kube-apiserver.log"))?;
-
-        let proxy_port = Port::reserve()?;
-        let mut command = Command::new(tool("kubectl")?);
-        command
-            .env("HOME", &dir)
-            .arg("--kubeconfig=/dev/null")
-            .arg(format!("--server=https://127.0.0.1:{}", secure_port.number()))
-            .arg("--insecure-skip-tls-verify")
-            .arg(format!("--token={TOKEN}"))
-            .args(["proxy", "--address=127.0.0.1"])
-            .arg(format!("--port={}", proxy_port.number()));
-        let proxy = Process::start("kubectl proxy", command, &dir.join("proxy.log"))?;
-
-        let http = Client::builder(TokioExecutor::new()).build_http();
-        let mut api_server = ApiServer { server, proxy, proxy_port, http, _secure_port: secure_port };
+        let mut api_server = ApiServer { server, port, http: https_client(&ca)? };
         api_server.ready().await?;
         Ok(api_server)
     }
@@ -98,11 +94,10 @@ impl ApiServer {
         .await
     }
 
-    /// Returns an error if the server or its proxy has exited. kube-apiserver exits if it can't reach its storage for
+    /// Returns an error if the server has exited. kube-apiserver exits if it can't reach its storage for
     /// too long.
     pub fn check_running(&mut self) -> Result<(), Error> {
-        self.server.check_running()?;
-        self.proxy.check_running()
+        self.server.check_running()
     }
 
     /// Sends a request and returns the status code and body. A body that isn't JSON is returned as a string.
@@ -149,12 +144,23 @@ impl ApiServer {
         let bytes = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         let request = Request::builder()
             .method(method)
-            .uri(format!("{}{path}", self.proxy_port.url()))
+            .uri(format!("https://127.0.0.1:{}{path}", self.port.number()))
+            .header("authorization", format!("Bearer {TOKEN}"))
             .header("content-type", "application/json")
             .body(Full::new(bytes))
             .map_err(|error| failed(error.to_string()))?;
         self.http.request(request).await.map_err(|error| failed(format!("{error:?}")))
     }
+}
+
+fn https_client(ca: &TestCa) -> Result<HttpsClient, Error> {
+    let failed = |detail: String| Error::Unexpected { what: "trusting the CA of kube-apiserver".into(), detail };
+    let certificate = CertificateDer::from_pem_file(ca.certificate()).map_err(|error| failed(error.to_string()))?;
+    let mut roots = RootCertStore::empty();
+    roots.add(certificate).map_err(|error| failed(error.to_string()))?;
+    let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
+    Ok(Client::builder(TokioExecutor::new()).pool_idle_timeout(IDLE_TIMEOUT).build(connector))
 }
 
 /// An open watch, which receives one JSON event per line.

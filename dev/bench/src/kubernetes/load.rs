@@ -1,6 +1,6 @@
 //! Clients of an API server that write, list and watch like the nodes and controllers of a cluster.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt};
@@ -25,6 +25,8 @@ const WRITES_PER_REPLACEMENT: usize = 5;
 /// Interval between lists by a controller, and the number of pods in each.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 const PAGE: usize = 500;
+/// If more writes fail, the machine is too small for the load, and the figures would mean nothing.
+const MAX_FAILED_SHARE: f64 = 0.05;
 
 /// Kinds of objects created before the steady load.
 #[derive(Clone, Copy)]
@@ -33,6 +35,14 @@ enum Kind {
     Lease,
     Pod,
     Slice,
+}
+
+/// The results of the steady load.
+pub struct Steady {
+    /// Includes the writes that failed, with the time until their failure.
+    pub writes: CallStats,
+    pub failed_writes: usize,
+    pub list_millis: Vec<f64>,
 }
 
 pub struct Load<'a> {
@@ -84,13 +94,27 @@ impl<'a> Load<'a> {
         Ok(1000.0 * started.elapsed().as_secs_f64())
     }
 
-    /// Writes like a running cluster while controllers list and watch. Returns the writes, and the milliseconds that
-    /// each list took.
-    pub async fn run(&self, time: Duration) -> Result<(CallStats, Vec<f64>), Error> {
+    /// Writes like a running cluster while controllers list and watch.
+    pub async fn run(&self, time: Duration) -> Result<Steady, Error> {
         let _watches = self.watch().await?;
         let rate = self.nodes / RENEWAL_SECONDS * (RENEWALS + 1) / RENEWALS;
-        let (lists, writes) = at_fixed_rate(rate as u32, self.list(time), |number| self.write(number)).await;
-        Ok((writes.complete()?, lists?))
+        let (failed_writes, first_failure) = (Cell::new(0), RefCell::new(None));
+        let write = async |number| {
+            if let Err(error) = self.write(number).await {
+                failed_writes.update(|count| count + 1);
+                first_failure.borrow_mut().get_or_insert(error);
+            }
+            Ok(())
+        };
+        let (lists, writes) = at_fixed_rate(rate as u32, self.list(time), |number| write(number)).await;
+        let (writes, failed_writes) = (writes.complete()?, failed_writes.get());
+        if let Some(error) = first_failure.take() {
+            eprintln!("{failed_writes} of {} writes failed, the first with: {error}", writes.millis.len());
+            if failed_writes as f64 > MAX_FAILED_SHARE * writes.millis.len() as f64 {
+                return Err(error);
+            }
+        }
+        Ok(Steady { writes, failed_writes, list_millis: lists? })
     }
 
     async fn write(&self, number: usize) -> Result<(), Error> {
@@ -112,14 +136,22 @@ impl<'a> Load<'a> {
         } else {
             (Method::PUT, format!("{LEASES}/{}", objects::node_name(node)))
         };
-        let response = self.api.expect(method, &path, Some(&lease)).await?;
-        self.leases.borrow_mut()[node] =
-            response["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
-        Ok(())
+        let (stored, result) = match self.api.expect(method, &path, Some(&lease)).await {
+            Ok(stored) => (stored, Ok(())),
+            // The update may have been stored. So read the Lease again, as kubelet does.
+            Err(error) if !version.is_empty() => (self.api.expect(Method::GET, &path, None).await?, Err(error)),
+            Err(error) => return Err(error),
+        };
+        self.leases.borrow_mut()[node] = stored["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
+        result
     }
 
-    /// Performs one step of replacing the pod `old`.
-    async fn replace(&self, old: usize, step: usize) -> Result<(), Error> {
+    /// Performs one step of the pod replacement with this number.
+    async fn replace(&self, number: usize, step: usize) -> Result<(), Error> {
+        // Each is in the next EndpointSlice. A controller has only one update of a slice in flight, and concurrent ones
+        // would conflict and be retried until the API server is overloaded.
+        let slices = self.pods() / PODS_PER_SLICE;
+        let old = number % slices * PODS_PER_SLICE + number / slices;
         let new = self.pods() + old;
         let (method, path, object) = match step {
             0 => (Method::DELETE, format!("{PODS}/{}?gracePeriodSeconds=0", objects::pod_name(old)), None),

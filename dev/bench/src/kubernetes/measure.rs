@@ -13,7 +13,7 @@ use quorate_e2e::member::Member;
 use quorate_e2e::tls_cluster::TlsCluster;
 use tokio::time::sleep;
 
-use super::load::Load;
+use super::load::{Load, Steady};
 use super::objects::PODS_PER_NODE;
 use crate::driver::figures::{MIB, QUOTA, STEP_TIMEOUT, costs};
 use crate::driver::servers::prepare_tls;
@@ -84,7 +84,8 @@ async fn run(flavour: Flavour, nodes: usize, duration: Duration, table: &mut Tab
 
     sleep(SETTLE_TIME).await;
     let (before, started) = (costs(&mut tls.cluster)?, Instant::now());
-    let ((writes, lists), compaction) = tokio::try_join!(load.run(duration), compact(&tls.cluster, duration))?;
+    let (Steady { writes, failed_writes, list_millis }, compaction) =
+        tokio::try_join!(load.run(duration), compact(&tls.cluster, duration))?;
     let after = costs(&mut tls.cluster)?;
     let figures = [
         (
@@ -93,12 +94,13 @@ async fn run(flavour: Flavour, nodes: usize, duration: Duration, table: &mut Tab
         ),
         (lower("memory", "MiB"), after.rss_bytes as f64 / MIB),
         (higher("writes", "/s"), writes.per_second()),
+        (lower("failed writes", "%"), 100.0 * failed_writes as f64 / writes.millis.len() as f64),
         (lower("write p50", "ms"), percentile(&writes.millis, 50)),
         (lower("write p99", "ms"), percentile(&writes.millis, 99)),
         (lower("compaction", "s"), compaction.as_secs_f64()),
     ];
     table.record("steady state", server, figures);
-    table.row("steady state", lower("list of 500 pods", "ms")).extend(server, lists);
+    table.row("steady state", lower("list of 500 pods", "ms")).extend(server, list_millis);
     drop(api);
 
     for _ in 0..RESTARTS {
