@@ -3,7 +3,7 @@
 //! [`tls`] performs the TLS handshake, and [`san`] checks a peer certificate's SANs. [`first_request`] closes
 //! connections without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early
 //! response. [`authority`] accepts the invalid `:authority` of old gRPC clients. [`divert`] sends clients to other
-//! members. [`slot`] limits the connections, and [`executor`] spawns their tasks.
+//! members. [`slot`] limits the connections, [`executor`] spawns their tasks, and [`read_yields`] makes them yield.
 
 pub(crate) mod authority;
 pub(crate) mod divert;
@@ -11,6 +11,7 @@ pub(crate) mod drain;
 mod executor;
 pub(crate) mod first_request;
 pub(crate) mod linger;
+mod read_yields;
 pub(crate) mod san;
 mod short_reads;
 pub(crate) mod slot;
@@ -37,6 +38,7 @@ use quorate_activity::open::Connection;
 use quorate_config::Url;
 use quorate_telemetry::throttle::Throttle;
 use quorate_telemetry::traffic::{Meter, Metered};
+use read_yields::ReadYields;
 use slot::Slot;
 pub use slot::Spare;
 use socket::{Incoming, Io, Socket, is_tls};
@@ -409,7 +411,10 @@ impl Server {
             .keep_alive_interval(options.keepalive_interval)
             .keep_alive_timeout(options.keepalive_timeout);
         let io = TokioIo::new(Metered::new(
-            LenientAuthority::new(Lingering::new(FirstRequestTimeout::new(stream, FIRST_REQUEST_TIMEOUT))),
+            LenientAuthority::new(Lingering::new(FirstRequestTimeout::new(
+                ReadYields::new(stream),
+                FIRST_REQUEST_TIMEOUT,
+            ))),
             meter,
         ));
         let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {

@@ -76,7 +76,8 @@ impl<C: Fn() -> Client + Send + Sync + 'static> Admission<C> {
             *self.held.lock() = (Some(self.account.charge_request(COPIES * bytes, is_large)?), None);
             return Ok(None);
         };
-        let received = self.account.charge_request(bytes.min(self.account.stream_window_bytes), is_large)?;
+        // All requests that wait count as large, so that a bulk load leaves room for small ones.
+        let received = self.account.charge_request(bytes.min(self.account.stream_window_bytes), true)?;
         *self.held.lock() = (Some(received), None);
         let (admission, client) = (self.clone(), client());
         Ok(Some(Box::pin(async move {
