@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use futures::StreamExt;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response};
@@ -15,6 +16,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use crate::Error;
 use crate::binaries::tool;
@@ -133,7 +136,7 @@ impl ApiServer {
     pub async fn watch(&self, path: &str) -> Result<Watch, Error> {
         let response = self.send(Method::GET, path, None).await?;
         match response.status().as_u16() {
-            200 => Ok(Watch { body: response.into_body(), buffered: Vec::new() }),
+            200 => Ok(Watch::start(response.into_body())),
             code => Err(Error::Unexpected { what: format!("watch {path}"), detail: code.to_string() }),
         }
     }
@@ -166,11 +169,23 @@ fn https_client(ca: &TestCa) -> Result<HttpsClient, Error> {
 /// An open watch, which receives one JSON event per line.
 #[derive(Debug)]
 pub struct Watch {
-    body: Incoming,
+    chunks: mpsc::UnboundedReceiver<hyper::Result<Bytes>>,
     buffered: Vec<u8>,
+    _reader: JoinSet<()>,
 }
 
 impl Watch {
+    /// Reads `body` in the background, because kube-apiserver ends the watch of a client that doesn't keep up.
+    fn start(body: Incoming) -> Watch {
+        #[expect(clippy::disallowed_methods, reason = "a test reads all events that it has caused")]
+        let ((sender, chunks), mut reader) = (mpsc::unbounded_channel(), JoinSet::new());
+        reader.spawn(async move {
+            let mut body = body.into_data_stream();
+            while body.next().await.is_some_and(|chunk| sender.send(chunk).is_ok()) {}
+        });
+        Watch { chunks, buffered: Vec::new(), _reader: reader }
+    }
+
     /// Returns the next event, or `None` if the server has closed the watch.
     pub async fn next(&mut self) -> Result<Option<Value>, Error> {
         let bad = |response: String| Error::Unexpected { what: "reading a watch".into(), detail: response };
@@ -179,14 +194,10 @@ impl Watch {
                 let line: Vec<u8> = self.buffered.drain(..=end).collect();
                 return serde_json::from_slice(&line).map(Some).map_err(|error| bad(error.to_string()));
             }
-            match self.body.frame().await {
+            match self.chunks.recv().await {
                 None => return Ok(None),
                 Some(Err(error)) => return Err(bad(error.to_string())),
-                Some(Ok(frame)) => {
-                    if let Ok(data) = frame.into_data() {
-                        self.buffered.extend_from_slice(&data);
-                    }
-                }
+                Some(Ok(chunk)) => self.buffered.extend_from_slice(&chunk),
             }
         }
     }
