@@ -1,8 +1,12 @@
 //! Tests rolling upgrades from earlier releases, and the rollback. The mixed-version cluster must keep working.
 
+use std::time::Duration;
+
+use etcd_client::{CompactionOptions, DeleteOptions, GetOptions};
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::history::{Dialer, Traffic};
+use quorate_e2e::wait::{self, Check};
 
 use crate::cluster::{PREFIX, check_history, wait_for_progress};
 use crate::recovery::data_loss::{count_keys, member_ids, wait_for_rejoin};
@@ -84,6 +88,47 @@ async fn upgrade_and_roll_back(server: &str) {
     }
     assert_eq!(member_ids(&cluster).await, before);
     check_history(&cluster, traffic).await;
+}
+
+/// An earlier release compacts without updating the index log, which would then revive the deleted keys.
+#[tokio::test]
+#[ignore = "needs history"]
+async fn large_member_has_changes_of_earlier_release_after_rollback_and_upgrade() {
+    let keys = async |cluster: &Cluster| {
+        let options = GetOptions::new().with_all_keys().with_keys_only();
+        let found = cluster.client().await.unwrap().get("", Some(options)).await.unwrap();
+        found.kvs().iter().map(|pair| pair.key_str().unwrap().parse().unwrap()).collect::<Vec<u32>>()
+    };
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    for key in 100..500 {
+        client.put(key.to_string(), vec![key as u8; 1 << 20], None).await.unwrap();
+    }
+    wait_for_index_log(&cluster).await;
+
+    roll_back(&mut cluster, 0, SERVER_CEC0E9D6).await;
+    assert_eq!(keys(&cluster).await, Vec::from_iter(100..500));
+    let mut client = cluster.client().await.unwrap();
+    client.delete("1", Some(DeleteOptions::new().with_prefix())).await.unwrap();
+    let revision = client.put("500", "", None).await.unwrap().header().unwrap().revision();
+    client.compact(revision, Some(CompactionOptions::new().with_physical())).await.unwrap();
+
+    // The first start writes a new index log, and the second one reads it.
+    for _ in 0..2 {
+        upgrade(&mut cluster, 0).await;
+        assert_eq!(keys(&cluster).await, Vec::from_iter(200..=500));
+        wait_for_index_log(&cluster).await;
+    }
+}
+
+async fn wait_for_index_log(cluster: &Cluster) {
+    let dir = cluster.members()[0].data_dir().join("member/store/rows-0");
+    let waiting = wait::until("the index log", Duration::from_secs(60), async || {
+        let mut files = std::fs::read_dir(&dir).into_iter().flatten().flatten();
+        let is_written = files.any(|file| file.metadata().is_ok_and(|file| file.len() > 0));
+        Ok(if is_written { Check::Ready(()) } else { Check::Pending("no block".into()) })
+    });
+    waiting.await.unwrap();
 }
 
 #[tokio::test]
