@@ -106,7 +106,7 @@ impl<'a> Load<'a> {
             }
             Ok(())
         };
-        let (lists, writes) = at_fixed_rate(rate as u32, self.list(time), |number| write(number)).await;
+        let (lists, writes) = at_fixed_rate(rate as u32, self.list(time), write).await;
         let (writes, failed_writes) = (writes.complete()?, failed_writes.get());
         if let Some(error) = first_failure.take() {
             eprintln!("{failed_writes} of {} writes failed, the first with: {error}", writes.millis.len());
