@@ -19,7 +19,8 @@ pub struct Options {
     /// Memory that the changes of one revision may take. A larger revision is stored in parts, and only its
     /// watched events stay in memory.
     pub revision_buffer_bytes: usize,
-    /// Returns whether the process can allocate this many more bytes. Large reads call it as they grow.
+    /// Returns whether the process can allocate this many more bytes. Large reads call it as they grow. If the
+    /// bytes don't fit at first, it makes the allocators return their free memory to the system.
     pub is_memory_free: fn(usize) -> bool,
     /// Maximum number of files that RocksDB keeps open.
     pub max_open_files: i32,

@@ -149,14 +149,17 @@ async fn streams_share_large_value() {
 }
 
 /// Reads 600 values from a member that has memory for about half of them. Adds ten revisions.
-async fn check_large_reads(cluster: &Cluster) {
+async fn check_large_reads(cluster: &mut Cluster) {
     const REFUSAL: &str = "not enough memory for the response";
+    let pid = cluster.member(0).running().unwrap().pid();
     let member = &cluster.members()[0];
     let mut kv = KvClient::connect(member.client_url()).await.unwrap().max_decoding_message_size(usize::MAX);
     let range = |limit| RangeRequest { key: "a".into(), range_end: "z".into(), limit, ..Default::default() };
     let refusal =
         kv.range(RangeRequest { sort_target: SortTarget::Value.into(), ..range(0) }).await.map(drop).unwrap_err();
     assert!(refusal.code() == tonic::Code::ResourceExhausted && refusal.message().contains(REFUSAL), "{refusal}");
+    let kept = ResourceUsage::from_pid(pid).unwrap().anonymous_bytes;
+    assert!(kept < 320 << 20, "the member keeps {} MiB after the refusal", kept >> 20);
     assert_eq!(kv.range(range(0)).await.unwrap().into_inner().kvs.len(), 600);
 
     let nested = TxnOp::txn(Txn::new().and_then([TxnOp::get("data/", Some(GetOptions::new().with_prefix()))]));
@@ -191,7 +194,7 @@ async fn member_survives_read_and_watched_deletion_that_exceed_its_memory_limit(
         client.put(format!("data/{key:03}"), vec![1; VALUE_BYTES], None).await.unwrap();
     }
 
-    check_large_reads(&cluster).await;
+    check_large_reads(&mut cluster).await;
 
     // After the restart, the watchers resume.
     for _ in 0..2 {
