@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_config::{self as config, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
 use quorate_format::error_chain;
 use quorate_format::exit::Reason;
-use quorate_machine::threads::MemberRuntime;
+use quorate_machine::threads::{MemberRuntime, plain_runtime};
 use quorate_member::termination_log;
 use quorate_server::node::statefulset;
 use quorate_server::subcommand::{self, EtcdCommand};
@@ -131,7 +131,7 @@ fn run_subcommand(command: EtcdCommand, threads: usize) -> i32 {
         outcome.map(|()| signal)
     };
     start_purging_memory();
-    match subcommand_runtime(threads).map_err(Failure::from).and_then(|runtime| runtime.block_on(run)) {
+    match plain_runtime(threads).map_err(Failure::from).and_then(|runtime| runtime.block_on(run)) {
         Ok(signal) => exit_by_signal(signal),
         Err(error) => {
             tracing::error!(target: LOG_TARGET, error = error.as_ref(), fatal = true, "the command failed");
@@ -299,14 +299,6 @@ fn signal_name(kind: SignalKind) -> &'static str {
 fn start_purging_memory() {
     // If this thread can't start, the allocator returns memory by itself.
     let _ = memory::spawn_purge_thread();
-}
-
-fn subcommand_runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
-    let mut builder = match threads {
-        1 => tokio::runtime::Builder::new_current_thread(),
-        _ => tokio::runtime::Builder::new_multi_thread(),
-    };
-    builder.worker_threads(threads).enable_all().build()
 }
 
 /// Makes any panic exit the process. Otherwise, the surviving tasks could serve stale state.

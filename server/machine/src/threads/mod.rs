@@ -24,7 +24,7 @@ pub use blocking::{BlockingPool, Task, clean_up, spawn_blocking};
 pub use checks::{RuntimeChecks, debug_assert_may_block};
 pub use dedicated::DedicatedThread;
 pub use feed::feed;
-pub use runtime::{MemberRuntime, client_threads, spawn_movable};
+pub use runtime::{MemberRuntime, client_threads, plain_runtime, spawn_movable};
 pub(crate) use simulated::is_simulated;
 pub use simulated::{LatencyFn, simulate};
 pub use worker::{NextStep, Worker};

@@ -49,6 +49,13 @@ impl MemberRuntime {
     }
 }
 
+/// Returns the runtime of a process that isn't a member, such as a proxy. Its tasks run on any of the threads.
+pub fn plain_runtime(threads: usize) -> io::Result<Runtime> {
+    let mut builder = if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    builder.worker_threads(threads);
+    build(builder)
+}
+
 fn build(mut builder: Builder) -> io::Result<Runtime> {
     mark_runtime_threads(&mut builder);
     builder.enable_all().build()
