@@ -198,6 +198,7 @@ async fn publish_warnings(
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Pod;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::json;
 
@@ -205,25 +206,41 @@ mod tests {
     use crate::crd::v1alpha1::EtcdClusterStatus;
     use crate::reconcile::fixture;
 
-    #[tokio::test]
-    async fn scheduled_backups_run_when_pitr_recorder_deployment_is_rejected() {
+    /// Returns whether a reconcile starts a backup, if requests for the recorder's Deployment fail with `code`.
+    async fn starts_backup(code: u16, pods: Vec<Pod>) -> bool {
         let spec = json!({"clusterName": "a", "schedule": "0 * * * *", "store": {"s3": {"bucket": "c"}}, "immediate": true, "recorder": {}});
         let metadata =
             json!({"name": "s", "namespace": "ns", "uid": "s-uid", "creationTimestamp": Time(Timestamp::now())});
         let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackupSchedule", "metadata": metadata, "spec": spec});
         let schedule: EtcdBackupSchedule = serde_json::from_value(object.clone()).unwrap();
-        let refusal = json!({"status": "Failure", "code": 403, "reason": "Forbidden", "message": "exceeded quota"});
+        let failure = json!({"status": "Failure", "code": code, "message": "failed"});
         let (client, requests) = fixture::api(move |request, sent| match request.contains("/deployments/") {
-            true => (403, refusal.clone()),
+            true => (code, failure.clone()),
             false if request.starts_with("POST") => (201, sent),
             false => (200, object.clone()),
         });
         let mut cluster = EtcdCluster::new("a", serde_json::from_value(json!({})).unwrap());
         cluster.metadata.namespace = Some("ns".to_owned());
         cluster.status = Some(EtcdClusterStatus { cluster_id: Some("c1".to_owned()), ..EtcdClusterStatus::default() });
-        let context = fixture::context(client, fixture::cache(vec![cluster]));
+        let mut context = fixture::context(client, fixture::cache(vec![cluster]));
+        Arc::get_mut(&mut context).unwrap().caches.pods = fixture::cache(pods);
         reconcile(Arc::new(schedule), context).await.unwrap();
-        let created = "POST /apis/quorate.io/v1alpha1/namespaces/ns/etcdbackups";
-        assert!(requests.lock().iter().any(|request| request == created), "{requests:?}");
+        requests.lock().iter().any(|request| request == "POST /apis/quorate.io/v1alpha1/namespaces/ns/etcdbackups")
+    }
+
+    #[tokio::test]
+    async fn scheduled_backups_run_when_pitr_recorder_deployment_fails() {
+        assert!(starts_backup(403, Vec::new()).await && starts_backup(500, Vec::new()).await);
+    }
+
+    #[tokio::test]
+    async fn recorder_with_old_key_holds_back_backups_unless_its_update_is_rejected() {
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "r"});
+        let metadata =
+            json!({"name": "p", "namespace": "ns", "labels": {label::SCHEDULE: "s"}, "ownerReferences": [owner]});
+        let spec = json!({"containers": [{"name": "recorder", "args": ["--recipient=age1old"]}]});
+        let outdated: Pod = serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
+        assert!(!starts_backup(500, vec![outdated.clone()]).await);
+        assert!(starts_backup(403, vec![outdated]).await);
     }
 }
