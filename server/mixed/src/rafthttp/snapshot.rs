@@ -27,9 +27,9 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use super::local::hex;
+use super::local::{Server, hex};
 use super::routes::{SNAPSHOT_PATH, Sender};
-use super::{Error, Event, Options, Peer, Transport, frame};
+use super::{Error, Event, Options, Peer, PeerInfo, Transport, frame};
 use crate::message::{Kind, Message};
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -154,11 +154,7 @@ pub async fn receive(State(transport): State<Transport>, sender: Sender, body: B
     let free_bytes = local.free_bytes().await;
     match cancel.run_until_cancelled(import(&sender, &message, reader)).await.unwrap_or(Err(Error::Cancelled)) {
         Ok(mut received) => {
-            if !sender.server.is_quorate {
-                let etcd =
-                    transport.peers().into_values().filter(|peer| !peer.is_quorate && peer.active_since.is_some());
-                received.version = etcd.map(|peer| peer.version).fold(received.version, Ord::min);
-            }
+            received.version = rules_version(sender.server, transport.peers().into_values());
             tracing::info!(
                 remote_snapshot_sender_id = from,
                 incoming_snapshot_index = index,
@@ -182,6 +178,16 @@ pub async fn receive(State(transport): State<Transport>, sender: Sender, body: B
             Err(failure)
         }
     }
+}
+
+/// Returns by whose rules the entries after a snapshot apply. A Quorate sender has that version from the log. An etcd
+/// sender has only its own, and other etcd members may be older.
+fn rules_version(sender: Server, peers: impl IntoIterator<Item = PeerInfo>) -> EtcdVersion {
+    if sender.is_quorate {
+        return sender.version;
+    }
+    let etcd = peers.into_iter().filter(|peer| !peer.is_quorate && peer.active_since.is_some());
+    etcd.map(|peer| peer.version).fold(sender.version, Ord::min)
 }
 
 async fn import(sender: &Sender, message: &Message, mut reader: frame::Reader) -> Result<ReceivedSnapshot, Error> {
@@ -237,5 +243,26 @@ impl Drop for TransferDir {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
         clean_up(move || drop(std::fs::remove_dir_all(path)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_connected_etcd_lowers_version_of_snapshot_from_etcd() {
+        let [old, new] = [6, 7].map(|minor| EtcdVersion::new(3, minor, 0));
+        for case @ (is_from_quorate, is_quorate, is_connected, expected) in
+            [(false, false, true, old), (false, false, false, new), (false, true, true, new), (true, false, true, new)]
+        {
+            let active_since = is_connected.then(std::time::Instant::now);
+            let peer = PeerInfo { is_quorate, version: old, active_since, has_full_disk: false };
+            assert_eq!(
+                rules_version(Server { is_quorate: is_from_quorate, version: new }, [peer]),
+                expected,
+                "{case:?}"
+            );
+        }
     }
 }

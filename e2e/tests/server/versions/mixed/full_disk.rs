@@ -1,5 +1,7 @@
 //! Tests Quorate members that lack disk space, beside etcd.
 
+use std::time::{Duration, Instant};
+
 use quorate_e2e::binaries::Flavour::{Quorate, Upstream};
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::volume::Volume;
@@ -100,6 +102,22 @@ async fn etcd_catches_up_without_snapshot_after_disks_have_filled() {
     mixed.cluster.launch(ETCD).unwrap();
     retry("the missed key", async || mixed.etcdctl(ETCD, "get missed").await.success()).await;
     assert_eq!(mixed.logged(ETCD, "applied snapshot"), 0);
+}
+
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn member_with_full_disk_waits_before_it_requests_leadership_that_it_gave_away() {
+    let (mut mixed, volume) = start("3.7", 2, 1024, &[]).await;
+    mixed.switch(&[1], Quorate).await;
+    mixed.cluster.transfer_leadership(1).await.unwrap();
+    volume.fill_except(100 << 20).unwrap();
+    wait_for_alarm(&mixed, true).await;
+    let started = Instant::now();
+    mixed.client(1).await.move_leader(mixed.ids[&ETCD]).await.unwrap();
+    let has_requested = async || (mixed.logged(1, "requesting leadership") > 0).then_some(()).ok_or("none");
+    retry("the request", has_requested).await;
+    assert!(started.elapsed() >= Duration::from_secs(10));
+    retry("a Quorate leader", async || mixed.cluster.leader().await.ok().filter(|at| *at == 1).ok_or("etcd")).await;
 }
 
 #[tokio::test]

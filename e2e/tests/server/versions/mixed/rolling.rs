@@ -97,7 +97,19 @@ async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
 #[tokio::test]
 #[ignore = "needs tools"]
 async fn member_that_misses_upgrade_of_etcd_learns_the_rules_from_the_log() {
-    let mut mixed = Mixed::start("3.6", 3, &[]).await;
+    assert_eq!(miss_upgrade(&[], 0).await.logged(1, "applied snapshot"), 0);
+}
+
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn member_that_misses_upgrade_of_etcd_learns_the_rules_from_a_snapshot() {
+    let mixed = miss_upgrade(&["--snapshot-count=10", "--snapshot-catchup-entries=10"], 100).await;
+    assert_eq!(mixed.logged(1, "applied snapshot"), 1);
+}
+
+/// Member 1 is down during the upgrade, and the `puts` after it. It returns while no etcd member runs.
+async fn miss_upgrade(flags: &[&str], puts: usize) -> Mixed {
+    let mut mixed = Mixed::start("3.6", 3, flags).await;
     mixed.switch(&[0, 1], Quorate).await;
     mixed.cluster.transfer_leadership(0).await.unwrap();
     mixed.terminate(1).await;
@@ -107,9 +119,14 @@ async fn member_that_misses_upgrade_of_etcd_learns_the_rules_from_the_log() {
     mixed.launch(&[2]).await;
     let follows = async |mixed: &Mixed, at| mixed.status(at).await.etcd_version.starts_with("3.7");
     retry("the new version", async || follows(&mixed, 0).await.then_some(()).ok_or("old")).await;
+    let mut client = mixed.client(0).await;
+    for _ in 0..puts {
+        client.put("key", "", None).await.unwrap();
+    }
     mixed.terminate(2).await;
     mixed.launch(&[1]).await;
     assert!(follows(&mixed, 1).await);
+    mixed
 }
 
 #[tokio::test]

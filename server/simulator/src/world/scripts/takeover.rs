@@ -21,7 +21,7 @@ use crate::member::process::Components;
 use crate::world::World;
 
 /// Consecutive seeds take these scripts in turn.
-pub(super) const SCRIPTS: [Script; 11] = [
+pub(super) const SCRIPTS: [Script; 12] = [
     Script::new("takeover-no-faults", Setup::Takeover, without_faults),
     Script::new("takeover-missed-entry", Setup::Takeover, leave_member_behind),
     Script::new("takeover-lost-leader", Setup::Takeover, depose_leader),
@@ -33,6 +33,7 @@ pub(super) const SCRIPTS: [Script; 11] = [
     Script::new("takeover-stalled-store", Setup::Takeover, stalled_store::stall_leader_then_all),
     Script::new("takeover-stalled-wal", Setup::Takeover, stall_leader_wal),
     Script::new("takeover-missed-intent", Setup::Takeover, miss_intent),
+    Script::new("takeover-purge", Setup::Takeover, keep_log),
 ];
 const MAX_RTT: Duration = Duration::from_millis(40);
 /// Maximum number of random faults before the finalization.
@@ -235,6 +236,27 @@ fn miss_intent(world: &mut World) -> Result<(), String> {
     match world.stop_at(|world| world.first_at(Step::Appended))? {
         Some(host) => Err(format!("member {host} has a finalize entry, although another can return to etcd")),
         None => world.expect_available(leader, "after an attempt to finalize"),
+    }
+}
+
+/// A snapshot would skip the intent. So the leader must not purge its log while that or the finalize entry is pending.
+fn keep_log(world: &mut World) -> Result<(), String> {
+    let (leader, followers) = world.leader_and_followers()?;
+    world.finalize_after_comparison(leader)?;
+    if world.nemesis.random.chance(50) {
+        world.stop_at(|world| world.first_at(Step::Appended))?;
+    }
+    world.cluster.partition(&[leader], &followers);
+    let (heartbeat, timeout) = (world.cluster.flags.heartbeat, world.election_timeouts(1));
+    let purge = async move |Components { raft, wal, .. }| {
+        tokio::time::sleep(heartbeat).await;
+        raft.engine().purge_applied_log().await;
+        tokio::time::sleep(heartbeat).await;
+        wal.purged().index
+    };
+    match world.call(leader, timeout, purge)? {
+        Some(0) => Ok(()),
+        purged => Err(format!("the leader has purged its log through {purged:?} while it finalizes")),
     }
 }
 
