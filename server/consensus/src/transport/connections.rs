@@ -3,7 +3,6 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +12,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+/// After a pause, a process first reads what its kernel has buffered. That doesn't show that the connection still works.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Connections {
@@ -24,27 +26,71 @@ pub struct Connections {
 struct Entry {
     registration: oneshot::Receiver<()>,
     started: Instant,
-    /// Whether the connection is open, and the peer has sent data on it.
-    is_established: Arc<AtomicBool>,
+    reads: SharedReads,
+}
+
+/// `None` before the peer's first data, and after the connection has closed.
+type SharedReads = Arc<Mutex<Option<Reads>>>;
+
+impl Entry {
+    fn is_established(&self) -> bool {
+        self.reads.lock().is_some()
+    }
+
+    fn is_stale(&self, timeout: Duration) -> bool {
+        self.reads.lock().is_some_and(|reads| reads.silence() >= timeout)
+    }
+}
+
+/// When the peer has sent data on a connection.
+#[derive(Clone, Copy)]
+struct Reads {
+    last: Instant,
+    /// The longest time between two recent reads, and when it ended.
+    gap: Duration,
+    gap_end: Instant,
+}
+
+impl Reads {
+    fn record(previous: Option<Self>) -> Self {
+        let now = Instant::now();
+        let gap = previous.map_or(Duration::ZERO, |reads| now - reads.last);
+        match previous {
+            Some(reads) if gap < reads.gap && now - reads.gap_end < DRAIN_TIME => Self { last: now, ..reads },
+            _ => Self { last: now, gap, gap_end: now },
+        }
+    }
+
+    fn silence(self) -> Duration {
+        self.gap.max(self.last.elapsed())
+    }
 }
 
 impl Connections {
     pub async fn track<S>(self: &Arc<Self>, connecting: impl Future<Output = io::Result<S>>) -> io::Result<Tracked<S>> {
         let (mut registration, receiver) = oneshot::channel();
         self.open.lock().retain_mut(|entry| (&mut entry.registration).now_or_never().is_none());
-        let is_established = Arc::<AtomicBool>::default();
-        let entry = Entry { registration: receiver, started: Instant::now(), is_established: is_established.clone() };
-        self.open.lock().push(entry);
+        let reads = SharedReads::default();
+        self.open.lock().push(Entry { registration: receiver, started: Instant::now(), reads: reads.clone() });
         let stream = tokio::select! {
             biased;
             () = registration.cancellation() => Err(aborted()),
             connected = connecting => connected,
         }?;
-        Ok(Tracked { stream, is_established, registration, connections: self.clone() })
+        Ok(Tracked { stream, reads, registration, connections: self.clone() })
     }
 
     pub fn any_established(&self) -> bool {
-        self.open.lock().iter().any(|entry| entry.is_established.load(Ordering::Relaxed))
+        self.open.lock().iter().any(Entry::is_established)
+    }
+
+    /// Returns whether an established connection has been silent for `timeout`, until now or just before.
+    pub fn any_stale(&self, timeout: Duration) -> bool {
+        self.open.lock().iter().any(|entry| entry.is_stale(timeout))
+    }
+
+    pub fn abort_stale(&self, timeout: Duration) {
+        self.open.lock().retain(|entry| !entry.is_stale(timeout));
     }
 
     /// Fails all connections and connection attempts.
@@ -54,9 +100,7 @@ impl Connections {
 
     /// Fails those on which the peer has sent nothing since they started, at least `timeout` ago.
     pub fn abort_silent(&self, timeout: Duration) {
-        self.open
-            .lock()
-            .retain(|entry| entry.is_established.load(Ordering::Relaxed) || entry.started.elapsed() < timeout);
+        self.open.lock().retain(|entry| entry.is_established() || entry.started.elapsed() < timeout);
     }
 
     /// Completes if a connection has closed since the last call.
@@ -66,12 +110,12 @@ impl Connections {
 }
 
 fn aborted() -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionAborted, "the member responds at another address")
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the member responds only on a new connection")
 }
 
 pub struct Tracked<S> {
     stream: S,
-    is_established: Arc<AtomicBool>,
+    reads: SharedReads,
     registration: oneshot::Sender<()>,
     /// Keeps the registration alive if the peer isn't a known member, or stops being one.
     connections: Arc<Connections>,
@@ -84,7 +128,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tracked<S> {
             return self.registration.poll_canceled(cx).map(|()| Err(aborted()));
         }
         if buf.filled().len() > before {
-            self.is_established.store(true, Ordering::Relaxed);
+            let mut reads = self.reads.lock();
+            *reads = Some(Reads::record(*reads));
         }
         Poll::Ready(Ok(()))
     }
@@ -100,7 +145,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
 
 impl<S> Drop for Tracked<S> {
     fn drop(&mut self) {
-        self.is_established.store(false, Ordering::Relaxed);
+        *self.reads.lock() = None;
         self.connections.closed.notify_one();
     }
 }
@@ -123,6 +168,17 @@ mod tests {
         assert!(connections.closed().now_or_never().is_none());
         drop(open);
         connections.closed().await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn data_that_was_buffered_during_pause_leaves_connection_stale() {
+        let (connections, timeout) = (Arc::<Connections>::default(), Duration::from_secs(5));
+        let mut open = connections.track(ready(Ok(tokio::io::repeat(0)))).await.unwrap();
+        for (wait, is_stale) in [(timeout, false), (timeout, true), (DRAIN_TIME / 2, true), (DRAIN_TIME, false)] {
+            tokio::time::advance(wait).await;
+            open.read_u8().await.unwrap();
+            assert_eq!(connections.any_stale(timeout), is_stale, "after {wait:?}");
+        }
     }
 
     #[tokio::test]

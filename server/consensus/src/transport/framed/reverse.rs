@@ -73,11 +73,11 @@ impl Transport {
         Ok(())
     }
 
-    /// Returns the leader's reverse connection, if that is open and this member's own has failed.
+    /// Returns the leader's reverse connection, if that works and this member's own has failed.
     pub(crate) fn reverse_channel(&self, leader: u64) -> Option<Channel> {
         let is_needed = self.addresses.route(leader).has_forward_failed.load(Ordering::Relaxed);
         let connections = self.reverse.lock();
         let Reverse { channel, tracker } = connections.get(&leader)?;
-        (is_needed && tracker.any_established()).then(|| channel.clone())
+        (is_needed && tracker.any_established() && !tracker.any_stale(self.timing.inactivity)).then(|| channel.clone())
     }
 }

@@ -92,6 +92,11 @@ impl Network {
         now.saturating_sub(self.0.lock().oldest_activity().unwrap_or(now))
     }
 
+    /// Drops all packets of a machine's current connections, as a firewall does that has expired their state.
+    pub fn drop_connections(&self, host: Id) {
+        self.0.lock().drop_connections_of(host);
+    }
+
     pub fn set_link(&self, from: Id, to: Id, link: Link) {
         self.0.lock().set_link(from, to, link);
     }

@@ -92,6 +92,8 @@ pub(super) struct Connection {
     ends: [Endpoint; 2],
     /// Whether the connection was reset. Its data in flight is then dropped.
     was_reset: bool,
+    /// Whether a firewall drops all its packets.
+    is_dropped: bool,
 }
 
 /// State of one end of a connection.
@@ -200,6 +202,12 @@ impl State {
         self.connections.values().filter(is_open).count()
     }
 
+    pub(super) fn drop_connections_of(&mut self, host: Id) {
+        for connection in self.connections.values_mut() {
+            connection.is_dropped |= connection.ends.iter().any(|end| end.host == host);
+        }
+    }
+
     pub(super) fn oldest_activity(&self) -> Option<Time> {
         let open = self.connections.values().filter(|connection| connection.ends.iter().all(|end| end.is_open));
         open.filter_map(|connection| connection.ends.iter().map(|end| end.last_arrival).max()).min()
@@ -264,6 +272,11 @@ impl State {
             return Arrival::Woken([None, None]);
         }
         let Packet { from, to, payload, .. } = packet;
+        if let Payload::Bytes { connection, .. } | Payload::Close { connection, .. } = &payload
+            && self.connections.get(connection).is_some_and(|connection| connection.is_dropped)
+        {
+            return Arrival::Woken([None, None]);
+        }
         if let Payload::Bytes { connection, .. } = &payload
             && self.drops_packet(*connection, self.link(from, to))
         {
@@ -309,8 +322,8 @@ impl State {
     /// Adds a connection and returns its number.
     pub(super) fn open(&mut self, from: Id, to: Id) -> u64 {
         let number = self.next_number();
-        self.connections
-            .insert(number, Connection { ends: [Endpoint::new(from), Endpoint::new(to)], was_reset: false });
+        let ends = [Endpoint::new(from), Endpoint::new(to)];
+        self.connections.insert(number, Connection { ends, was_reset: false, is_dropped: false });
         number
     }
 

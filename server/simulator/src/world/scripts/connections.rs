@@ -1,4 +1,4 @@
-//! Members that can't open connections, as when DNS is down or the certificates have expired.
+//! Members that lose their connections, or can't open any, as when DNS is down or the certificates have expired.
 
 use std::time::Duration;
 
@@ -44,5 +44,21 @@ pub fn forward_without_dialing(world: &mut World) -> Result<(), String> {
     world.cluster.restart(follower)?;
     world.expect_available(follower, "without outbound connections")?;
     world.cluster.network.heal();
+    world.finish_script()
+}
+
+/// Checks that a follower doesn't wait for its pings to time out, if a firewall has dropped its connections.
+pub fn reconnect_after_pause(world: &mut World) -> Result<(), String> {
+    let (_, followers) = world.leader_and_followers()?;
+    let follower = followers[0];
+    world.cluster.log_fault(format_args!("member {follower} is paused until a firewall drops its connections"));
+    world.machine(follower)?.pause();
+    world.cluster.network.drop_connections(follower);
+    world.run_for(2 * MAX_IDLE)?;
+    world.cluster.resume(follower);
+    world.run_for(world.election_timeouts(1))?;
+    if !world.serves(follower)? {
+        return Err(format!("member {follower} waits for its dropped connections"));
+    }
     world.finish_script()
 }

@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// votes.
 const RECOVERY_ELECTION_TIMEOUTS: u32 = 12;
 
-const SCRIPTS: [Script; 19] = [
+const SCRIPTS: [Script; 20] = [
     Script::new("wan-faults", Setup::Wan, wan::survive_faults),
     Script::new("leader-priorities", Setup::Wan, priorities::follow_priorities),
     Script::new("transient-storage-outage", Setup::Wan, storage::cluster_wide_outage),
@@ -60,6 +60,7 @@ const SCRIPTS: [Script; 19] = [
     Script::new("crash-after-snapshot", Setup::Lan, catch_up::crash_after_snapshot),
     Script::new("no-new-connections", Setup::Lan, connections::fail_over_without_dialing),
     Script::new("undialable-leader", Setup::Lan, connections::forward_without_dialing),
+    Script::new("dropped-connections", Setup::Lan, connections::reconnect_after_pause),
     Script::new("torn-writes", Setup::Lan, torn_writes::lose_power_during_writes),
     Script::new("failed-transfer", Setup::Lan, transfer::regain_leadership),
 ];
