@@ -65,10 +65,6 @@ impl Transport {
     async fn probe_periodically(&self, target: u64, route: &Route, failures: &Notify) {
         let (mut was_reachable, mut were_open) = (false, false);
         loop {
-            // This process may have been paused, and a firewall may have dropped its connections meanwhile.
-            if route.connections.any_stale(self.timing.inactivity) {
-                failures.notify_one();
-            }
             // gRPC connections suffice, because framed ones are optional.
             let probe = |traffic| self.probe_channel(target, traffic);
             let mut probes = pin!(join3(probe(Traffic::Heartbeat), probe(Traffic::Log), probe(Traffic::Forward)));
@@ -113,17 +109,25 @@ impl Transport {
     /// After each failed or slow probe, prefers the URL at which the peer responds first. A successful dial proves too
     /// little: it may have reached another member, or a proxy without a backend.
     ///
-    /// That response also ends stale connections. Without it they stay, because new ones may be impossible.
+    /// That response also ends stale connections, which a firewall may have dropped while this process was paused.
+    /// Without it they stay, because new ones may be impossible.
     async fn choose_urls(&self, target: u64, route: &Route, failures: &Notify) {
+        // By then, the pings of a running process would have closed the connection.
+        let stale_after = self.timing.keepalive + self.timing.inactivity;
         loop {
-            failures.notified().await;
+            let has_failed = timeout(wakeups::next(self.timing.ping), failures.notified()).await.is_ok();
+            let is_stale = route.connections.any_stale(stale_after);
+            if !has_failed && !is_stale {
+                continue;
+            }
             let urls = self.addresses.current_urls(target);
             let checks = urls.iter().map(|url| Box::pin(self.wait_for_response(target, route, url)));
-            if (urls.len() > 1 || !urls.is_empty() && route.connections.any_stale(self.timing.inactivity))
+            if (urls.len() > 1 || is_stale && !urls.is_empty())
                 && let Ok((took, at, _)) = timeout(self.timing.inactivity, select_all(checks)).await
             {
                 self.addresses.prefer(target, urls[at].clone());
-                route.connections.abort_stale(self.timing.inactivity);
+                route.connections.abort_stale(stale_after);
+                self.abort_stale_reverse(target, stale_after);
                 // Silent connections to another URL would last until their pings time out. The newest of them get
                 // time to respond too, because that URL may work.
                 let grace = self.timing.ping + took;

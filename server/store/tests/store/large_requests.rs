@@ -418,7 +418,7 @@ fn only_large_reads_are_refused_without_free_memory() {
 #[test]
 fn read_of_long_keys_is_refused_before_it_has_copied_all() {
     let is_memory_free = |bytes| {
-        assert!(bytes < 12 << 20, "the first check asks for {bytes} bytes");
+        assert!(bytes < 12 << 20 || bytes == usize::MAX, "the first check asks for {bytes} bytes");
         false
     };
     let options = Options { is_memory_free, ..options() };

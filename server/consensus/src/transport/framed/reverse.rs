@@ -8,6 +8,7 @@ use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -73,11 +74,17 @@ impl Transport {
         Ok(())
     }
 
-    /// Returns the leader's reverse connection, if that works and this member's own has failed.
+    pub(in crate::transport) fn abort_stale_reverse(&self, from: u64, timeout: Duration) {
+        if let Some(Reverse { tracker, .. }) = self.reverse.lock().get(&from) {
+            tracker.abort_stale(timeout);
+        }
+    }
+
+    /// Returns the leader's reverse connection, if that is open and this member's own has failed.
     pub(crate) fn reverse_channel(&self, leader: u64) -> Option<Channel> {
         let is_needed = self.addresses.route(leader).has_forward_failed.load(Ordering::Relaxed);
         let connections = self.reverse.lock();
         let Reverse { channel, tracker } = connections.get(&leader)?;
-        (is_needed && tracker.any_established() && !tracker.any_stale(self.timing.inactivity)).then(|| channel.clone())
+        (is_needed && tracker.any_established()).then(|| channel.clone())
     }
 }

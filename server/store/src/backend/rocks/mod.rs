@@ -317,9 +317,8 @@ impl View for Snapshot<'_> {
     }
 
     fn streamed_rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
-        // The first row caches its file's index block, which each uncached read would otherwise load again. A page
-        // of one row is a large value, and a list of those would replace the whole cache.
-        let (first, rest) = keys.split_at(usize::from(keys.len() > 1));
+        // The first row caches its file's index block, which each uncached read would otherwise load again.
+        let (first, rest) = keys.split_at(keys.len().min(1));
         let (mut rows, mut options) = (self.rows(first)?, self.options());
         options.fill_cache(false);
         // An iterator would also read the blocks between the rows.

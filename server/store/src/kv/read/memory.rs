@@ -15,21 +15,21 @@ const MAX_RESERVE_BYTES: usize = 64 << 20;
 pub(crate) struct ReadMemory {
     is_free: fn(usize) -> bool,
     taken_bytes: Cell<usize>,
-    /// What wasn't free, if the read was refused.
-    refused_bytes: Cell<Option<usize>>,
+    is_refused: Cell<bool>,
 }
 
 impl ReadMemory {
     pub(crate) fn new(is_free: fn(usize) -> bool) -> Self {
-        Self { is_free, taken_bytes: Cell::new(0), refused_bytes: Cell::new(None) }
+        Self { is_free, taken_bytes: Cell::new(0), is_refused: Cell::new(false) }
     }
 
     /// Ends the read. If it was refused, it must have dropped its rows.
     pub(crate) fn reset(&self) {
         self.taken_bytes.set(0);
         // The allocators would keep the rows' memory for up to a second, and leave only the reserve to other requests.
-        if let Some(bytes) = self.refused_bytes.take() {
-            (self.is_free)(bytes);
+        // A check that fails makes them return it.
+        if self.is_refused.take() {
+            (self.is_free)(usize::MAX);
         }
     }
 
@@ -42,9 +42,8 @@ impl ReadMemory {
     pub(super) fn take(&self, bytes: usize, upcoming_bytes: usize) -> Result<(), Error> {
         let taken_bytes = self.taken_bytes.get() + bytes;
         let is_due = self.taken_bytes.replace(taken_bytes) / CHECK_INTERVAL_BYTES < taken_bytes / CHECK_INTERVAL_BYTES;
-        let needed_bytes = upcoming_bytes + taken_bytes.min(MAX_RESERVE_BYTES);
-        if is_due && !(self.is_free)(needed_bytes) {
-            self.refused_bytes.set(Some(needed_bytes));
+        if is_due && !(self.is_free)(upcoming_bytes + taken_bytes.min(MAX_RESERVE_BYTES)) {
+            self.is_refused.set(true);
             return Err(Error::NoMemory);
         }
         Ok(())
