@@ -244,7 +244,7 @@ pub fn declared_accounts(
     }
 }
 
-fn range(permission: &AuthPermission) -> KeyRange {
+pub(super) fn range(permission: &AuthPermission) -> KeyRange {
     let bytes = |text: &Option<String>| text.clone().unwrap_or_default().into_bytes();
     match &permission.prefix {
         Some(prefix) if prefix.is_empty() => (vec![0], vec![0]),

@@ -15,7 +15,7 @@ use crate::crd::v1alpha1::{
     AllowedNamespace, Authentication, EtcdCluster, EtcdUser, EtcdUserStatus, UserLimits, UserQuota,
 };
 use crate::desired;
-use crate::observe::members::auth::{Accounts, Password, Permissions};
+use crate::observe::members::auth::{Accounts, KeyRange, Password, Permissions};
 
 /// The cluster's status and its saved-state annotation list every account.
 const CLUSTER_LIMIT: Usage = Usage { users: 500, rule_bytes: 256 << 10 };
@@ -158,20 +158,28 @@ fn forbidden(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser, prefix:
     let local = users.iter().filter(|other| other.namespace() == cluster.namespace());
     let local = local.flat_map(|other| &other.spec.prefixes).map(|one| &one.prefix);
     let roles = cluster.spec.auth.roles.iter().flat_map(|role| &role.permissions);
-    // An empty prefix is that of an administrator.
-    let roles = roles.filter_map(|one| one.prefix.as_ref().or(one.key.as_ref())).filter(|start| !start.is_empty());
-    let mut taken = others.flat_map(|other| &other.prefixes).chain(local).chain(roles);
-    taken.any(|other| other.starts_with(prefix) || prefix.starts_with(other)).then(|| {
+    // A permission for all keys is that of an administrator.
+    let roles = roles.map(auth::range).filter(|(key, end)| key != b"\0" || end != b"\0");
+    let mut taken = others.flat_map(|other| &other.prefixes).chain(local).map(|other| prefix_range(other)).chain(roles);
+    let wanted = prefix_range(prefix);
+    taken.any(|other| contains(&other, &wanted.0) || contains(&wanted, &other.0)).then(|| {
         format!("{prefix:?} overlaps the keys of another namespace or role: choose another prefix, or ask the cluster's owner")
     })
+}
+
+fn prefix_range(prefix: &str) -> KeyRange {
+    (prefix.as_bytes().to_vec(), prefix_end(prefix.as_bytes()).into())
+}
+
+fn contains((start, end): &KeyRange, key: &[u8]) -> bool {
+    key == start || key > &start[..] && (key < &end[..] || end == b"\0")
 }
 
 /// Adds a user and a role for each EtcdUser.
 pub fn add_accounts(accounts: &mut DeclaredAccounts, admitted: &[Admitted]) {
     for Admitted { user, password } in admitted {
         let name = desired::user::account(user);
-        let range = |prefix: &str| (prefix.as_bytes().to_vec(), prefix_end(prefix.as_bytes()).into());
-        let prefixes = user.spec.prefixes.iter().map(|one| (range(&one.prefix), one.access));
+        let prefixes = user.spec.prefixes.iter().map(|one| (prefix_range(&one.prefix), one.access));
         let markers = user.spec.prefixes.iter().filter(|one| one.quota.is_some());
         let markers = markers.map(|one| ((format!("{}{QUOTA_MARKER}", one.prefix).into(), Vec::new()), one.access));
         accounts.roles.insert(name.clone(), prefixes.chain(markers).collect());
@@ -269,6 +277,23 @@ mod tests {
         ] {
             let found = refusals(&cluster, &[user(namespace, prefix), user("home", "a/local/")]).remove(0);
             assert_eq!(found.map(|one| one.reason), (!is_admitted).then_some("PrefixNotAllowed"), "{case:?}");
+        }
+    }
+
+    #[test]
+    fn prefix_must_not_overlap_key_or_range_of_role() {
+        for case @ (key, range_end, is_admitted) in [
+            ("a/a", Some("a/c"), false),
+            ("a/a", Some("\0"), false),
+            ("a/b/key", None, false),
+            ("a/a", Some("a/b/"), true),
+            ("a/b0", Some("\0"), true),
+            ("a/", None, true),
+            ("\0", Some("\0"), true),
+        ] {
+            let role = json!({"name": "r", "permissions": [{"access": "Read", "key": key, "rangeEnd": range_end}]});
+            let cluster = cluster(json!({"auth": {"enabled": true, "roles": [role]}}));
+            assert_eq!(refusal(&cluster, &[], &user("a", "a/b/")).is_none(), is_admitted, "{case:?}");
         }
     }
 
