@@ -193,6 +193,16 @@ async fn nearly_full_disks_cause_no_repeated_elections_in_mixed_cluster() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
+async fn etcd_leader_stays_while_member_is_replaced_on_nearly_full_disks() {
+    let report = checked("learner etcd-leader nearly-full-disks restart-follower lose-wal").await;
+    assert!(
+        report.to_string().lines().any(|line| line.starts_with("after lose-wal") && line.ends_with(" 0 elections")),
+        "{report}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs root, tools"]
 async fn leader_of_mixed_cluster_sends_snapshot_from_nearly_full_disk() {
     let mut cluster = deploy("unfinalized frequent-snapshots").await;
     cluster.kill(1).await.unwrap();

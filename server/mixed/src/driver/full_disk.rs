@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use super::Driver;
 
-/// The leader accepts no requests during a transfer.
+/// The leader accepts no requests during a transfer, and a new member's snapshot starts again. While a member is
+/// replaced, the quorum may lack space only briefly.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Driver {
@@ -46,12 +47,12 @@ impl Driver {
         if self.handle.refuses_growth()
             && !self.status.is_learner
             && self.transport.peers().get(&self.raft.leader()).is_some_and(|leader| !leader.is_quorate)
-            && self.last_transfer.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL)
+            && self.last_disruption.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL)
             // Each member's request would abort the previous one.
             && rand::random_ratio(1, 5)
         {
             tracing::warn!("requesting leadership to refuse puts, because no quorum has free disk space");
-            self.last_transfer = Some(Instant::now());
+            self.last_disruption = Some(Instant::now());
             self.raft.transfer_leadership(self.handle.identity().member_id);
         }
     }

@@ -33,7 +33,7 @@ impl Driver {
             }
             Command::ReadIndex { .. } => command.decline(),
             Command::Transfer(target) => {
-                self.last_transfer = Some(Instant::now());
+                self.last_disruption = Some(Instant::now());
                 self.raft.transfer_leadership(target);
             }
             Command::Purge => {

@@ -136,8 +136,8 @@ struct Driver {
     /// The status as last published.
     status: Status,
     intent: Option<intent::Intent>,
-    /// When this member last requested the leadership, or gave it away.
-    last_transfer: Option<Instant>,
+    /// When this member last requested the leadership, gave it away, or applied a member's removal.
+    last_disruption: Option<Instant>,
     exit: Option<Exit>,
 }
 
@@ -234,7 +234,7 @@ fn spawn(
         is_flush_due: store.flushed() < store.applied(),
         status: Status::default(),
         intent: None,
-        last_transfer: None,
+        last_disruption: None,
         exit: None,
     };
     driver.publish();

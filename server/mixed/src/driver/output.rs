@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_consensus::Status;
 use quorate_raft::Action;
 use quorate_wal::{HardState, completion};
+use tokio::time::Instant;
 
 use super::storage::Outcomes;
 use super::{Driver, Error, raft_members};
@@ -110,6 +111,9 @@ impl Driver {
         let members = self.storage.members()?;
         // Recovery and `etcdutl` read the members from the store alone.
         self.is_flush_due |= members != self.members;
+        if members.len() < self.members.len() {
+            self.last_disruption = Some(Instant::now());
+        }
         self.raft.on_applied(applied.index, raft_members(&members));
         self.members = members;
         // In this order, so that a caller sees the membership that results from its request.
