@@ -40,6 +40,7 @@ impl MemoryBudget {
             cache_bytes: default.cache_bytes.min(self.bytes() / 8),
             write_buffer_bytes: default.write_buffer_bytes.min(self.bytes() / 32),
             is_memory_free: memory_limit::is_free,
+            release_memory: memory_limit::release,
             watch,
             ..default
         }

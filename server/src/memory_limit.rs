@@ -31,9 +31,14 @@ pub fn is_free(bytes: usize) -> bool {
     if fits() {
         return true;
     }
+    release();
+    fits()
+}
+
+/// Makes both allocators return their free memory to the system.
+pub fn release() {
     memory::purge();
     memory::trim();
-    fits()
 }
 
 fn read(root: &Path) -> Memory {

@@ -19,9 +19,10 @@ pub struct Options {
     /// Memory that the changes of one revision may take. A larger revision is stored in parts, and only its
     /// watched events stay in memory.
     pub revision_buffer_bytes: usize,
-    /// Returns whether the process can allocate this many more bytes. Large reads call it as they grow. If the
-    /// bytes don't fit at first, it makes the allocators return their free memory to the system.
+    /// Returns whether the process can allocate this many more bytes. Large reads call it as they grow.
     pub is_memory_free: fn(usize) -> bool,
+    /// Makes the allocators return their free memory to the system. A refused read calls it at its end.
+    pub release_memory: fn(),
     /// Maximum number of files that RocksDB keeps open.
     pub max_open_files: i32,
     /// Number of rows that a compaction reads at once. It removes them in smaller steps.
@@ -51,6 +52,7 @@ impl Default for Options {
             write_buffer_bytes: 16 << 20,
             revision_buffer_bytes: 4 << 20,
             is_memory_free: |_| true,
+            release_memory: || (),
             max_open_files: 1024,
             // Defaults of etcd's `--compaction-batch-limit` and `--compaction-sleep-interval`.
             compaction_batch_rows: 1000,

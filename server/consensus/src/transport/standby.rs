@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::future::{join3, select_all};
+use futures::future::join3;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use quorate_member::wakeups;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -57,6 +59,7 @@ impl Transport {
             futures::join!(
                 self.probe_periodically(target, &route, &failures),
                 self.choose_urls(target, &route, &failures),
+                self.replace_stale_connections(target, &route),
                 self.follow_restarts(target, &route)
             );
         }))
@@ -108,26 +111,12 @@ impl Transport {
 
     /// After each failed or slow probe, prefers the URL at which the peer responds first. A successful dial proves too
     /// little: it may have reached another member, or a proxy without a backend.
-    ///
-    /// That response also ends stale connections, which a firewall may have dropped while this process was paused.
-    /// Without it they stay, because new ones may be impossible.
     async fn choose_urls(&self, target: u64, route: &Route, failures: &Notify) {
-        // By then, the pings of a running process would have closed the connection.
-        let stale_after = self.timing.keepalive + self.timing.inactivity;
         loop {
-            let has_failed = timeout(wakeups::next(self.timing.ping), failures.notified()).await.is_ok();
-            let is_stale = route.connections.any_stale(stale_after);
-            if !has_failed && !is_stale {
-                continue;
-            }
-            let urls = self.addresses.current_urls(target);
-            let checks = urls.iter().map(|url| Box::pin(self.wait_for_response(target, route, url)));
-            if (urls.len() > 1 || is_stale && !urls.is_empty())
-                && let Ok((took, at, _)) = timeout(self.timing.inactivity, select_all(checks)).await
+            failures.notified().await;
+            if self.addresses.current_urls(target).len() > 1
+                && let Some(took) = self.prefer_first_response(target, route).await
             {
-                self.addresses.prefer(target, urls[at].clone());
-                route.connections.abort_stale(stale_after);
-                self.abort_stale_reverse(target, stale_after);
                 // Silent connections to another URL would last until their pings time out. The newest of them get
                 // time to respond too, because that URL may work.
                 let grace = self.timing.ping + took;
@@ -136,6 +125,35 @@ impl Transport {
                 route.connections.abort_silent(grace);
             }
         }
+    }
+
+    /// A firewall may have dropped the connections while this process was paused.
+    async fn replace_stale_connections(&self, target: u64, route: &Route) {
+        loop {
+            sleep(wakeups::next(self.timing.ping)).await;
+            self.abort_stale_connections(target, route).await;
+        }
+    }
+
+    /// They stay until the peer responds on a new connection, because new ones may be impossible.
+    async fn abort_stale_connections(&self, target: u64, route: &Route) {
+        // By then, the pings of a running process would have closed the connection. A shorter time could abort a
+        // snapshot on a slow link.
+        let stale_after = self.timing.keepalive + self.timing.inactivity;
+        if route.connections.any_stale(stale_after) && self.prefer_first_response(target, route).await.is_some() {
+            route.connections.abort_stale(stale_after);
+            self.abort_stale_reverse(target, stale_after);
+        }
+    }
+
+    /// Probes each URL on a new connection, and prefers the first that responds. Returns how long that took.
+    async fn prefer_first_response(&self, target: u64, route: &Route) -> Option<Duration> {
+        let urls = self.addresses.current_urls(target);
+        let responses = urls.iter().map(|url| self.wait_for_response(target, route, url).map(move |took| (url, took)));
+        let mut responses: FuturesUnordered<_> = responses.collect();
+        let (url, took) = timeout(self.timing.inactivity, responses.next()).await.ok()??;
+        self.addresses.prefer(target, url.clone());
+        Some(took)
     }
 
     /// Returns how long the successful attempt took.
@@ -192,11 +210,13 @@ impl Transport {
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
+    use std::future::ready;
+
     use quorate_member::identity::Identity;
     use quorate_proto::peer::presence_server::{Presence, PresenceServer};
     use quorate_proto::peer::{ProbeRequest, ProbeResponse};
     use quorate_tls::net::dial::Dialer;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tonic::transport::Server;
     use tonic::transport::server::TcpIncoming;
     use tonic::{Request, Response};
@@ -214,6 +234,47 @@ mod tests {
         }
     }
 
+    /// Member 1, with a peer 2 at `urls`. No timeout expires in real time.
+    fn transport_to(urls: &[String]) -> Transport {
+        let timing = Timing::new(Duration::from_millis(100), Duration::from_secs(3600));
+        let transport =
+            Transport::new(Identity { cluster_id: 1, member_id: 1 }, timing, Dialer::default(), Arc::new(NoopObserver));
+        transport.addresses.update(&[(2, urls)].into());
+        transport
+    }
+
+    async fn pause_process(duration: Duration) {
+        tokio::time::pause();
+        tokio::time::advance(duration).await;
+        tokio::time::resume();
+    }
+
+    #[tokio::test]
+    async fn connections_stay_until_their_pings_are_overdue_and_new_one_works() {
+        let port = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let transport = transport_to(&[format!("http://{}", port.local_addr().unwrap())]);
+        let (route, timing) = (transport.addresses.route(2), transport.timing);
+        let (ours, mut theirs) = tokio::io::duplex(1);
+        let mut own = route.connections.track(ready(Ok(ours))).await.unwrap();
+        theirs.write_u8(0).await.unwrap();
+        own.read_u8().await.unwrap();
+        let _reverse = transport.add_idle_reverse_connection(2).await;
+        route.has_forward_failed.store(true, Ordering::Relaxed);
+        let are_open = || [route.connections.any_established(), transport.reverse_channel(2).is_some()];
+
+        pause_process(timing.inactivity).await;
+        assert!(transport.abort_stale_connections(2, &route).now_or_never().is_some(), "nothing is stale yet");
+
+        pause_process(timing.keepalive).await;
+        let mut aborting = pin!(transport.abort_stale_connections(2, &route));
+        assert!(futures::poll!(&mut aborting).is_pending());
+        assert_eq!(are_open(), [true; 2], "the peer hasn't responded");
+
+        tokio::spawn(Server::builder().serve_with_incoming(PresenceServer::new(Responder), port));
+        aborting.await;
+        assert_eq!(are_open(), [false; 2]);
+    }
+
     #[tokio::test]
     async fn connection_to_silent_url_is_replaced_before_its_ping_times_out() {
         futures::join!(assert_replaced(false), assert_replaced(true));
@@ -223,10 +284,7 @@ mod tests {
         let [mut silent, served] = [(); 2].map(|()| TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap());
         let urls = [&silent, &served].map(|port| format!("http://{}", port.local_addr().unwrap()));
         tokio::spawn(Server::builder().serve_with_incoming(PresenceServer::new(Responder), served));
-        let timing = Timing::new(Duration::from_millis(100), Duration::from_secs(3600));
-        let transport =
-            Transport::new(Identity { cluster_id: 1, member_id: 1 }, timing, Dialer::default(), Arc::new(NoopObserver));
-        transport.addresses.update(&[(2, &urls[..])].into());
+        let transport = transport_to(&urls);
         let _standby = transport.clone().spawn_standby(2, transport.addresses.route(2));
         let _connection = silent.next().await;
         if is_fallback {

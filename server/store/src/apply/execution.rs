@@ -69,7 +69,7 @@ impl<'a> Execution<'a> {
             rules,
             index: 0,
             is_awaited: false,
-            response_memory: ReadMemory::new(options.is_memory_free),
+            response_memory: ReadMemory::new(options),
             batch: Batch::default(),
             bytes: 0,
             frames: Vec::new(),

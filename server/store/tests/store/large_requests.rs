@@ -416,9 +416,32 @@ fn only_large_reads_are_refused_without_free_memory() {
 }
 
 #[test]
+fn only_refused_reads_release_memory() {
+    static RELEASES: AtomicUsize = AtomicUsize::new(0);
+    let release_memory = || {
+        RELEASES.fetch_add(1, Ordering::Relaxed);
+    };
+    let options = Options { is_memory_free: |_| false, release_memory, ..options() };
+    let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap());
+    subject.apply_all((0..5).map(|at| put(&format!("a{at}"), &"x".repeat(1 << 20))).collect());
+    let range = |limit| pb::RangeRequest { key: bytes("a"), range_end: bytes("b"), limit, ..Default::default() };
+
+    subject.store.range(&range(2)).unwrap();
+    assert_eq!(RELEASES.load(Ordering::Relaxed), 0);
+    assert!(matches!(subject.store.range(&range(0)), Err(Error::NoMemory)));
+    assert_eq!(RELEASES.load(Ordering::Relaxed), 1);
+
+    let delete = pb::DeleteRangeRequest { key: bytes("a"), range_end: bytes("b"), prev_kv: true };
+    let deleted = subject.apply(pb::InternalRaftRequest { delete_range: Some(delete), ..Default::default() });
+    assert!(deleted == Ok(quorate_store::apply::Response::NoMemory));
+    subject.apply_all(vec![put("a", "")]);
+    assert_eq!(RELEASES.load(Ordering::Relaxed), 2);
+}
+
+#[test]
 fn read_of_long_keys_is_refused_before_it_has_copied_all() {
     let is_memory_free = |bytes| {
-        assert!(bytes < 12 << 20 || bytes == usize::MAX, "the first check asks for {bytes} bytes");
+        assert!(bytes < 12 << 20, "the first check asks for {bytes} bytes");
         false
     };
     let options = Options { is_memory_free, ..options() };

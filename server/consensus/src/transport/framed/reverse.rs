@@ -88,3 +88,16 @@ impl Transport {
         (is_needed && tracker.any_established()).then(|| channel.clone())
     }
 }
+
+#[cfg(test)]
+impl Transport {
+    /// Registers a connection of member `from` that has carried data, and has no pings.
+    pub(in crate::transport) async fn add_idle_reverse_connection(&self, from: u64) -> impl Sized + use<> {
+        let tracker = Arc::<Connections>::default();
+        let mut connection = tracker.track(ready(Ok(tokio::io::repeat(0)))).await.unwrap();
+        tokio::io::AsyncReadExt::read_u8(&mut connection).await.unwrap();
+        let channel = Channel::from_static("http://leader").connect_lazy();
+        self.reverse.lock().insert(from, Reverse { channel, tracker });
+        connection
+    }
+}

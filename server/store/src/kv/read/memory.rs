@@ -5,6 +5,7 @@
 use std::cell::Cell;
 
 use crate::error::Error;
+use crate::options::Options;
 
 /// Growth of a read between two checks. Smaller reads are never refused.
 pub(super) const CHECK_INTERVAL_BYTES: usize = 4 << 20;
@@ -14,22 +15,23 @@ const MAX_RESERVE_BYTES: usize = 64 << 20;
 /// The memory that one read has taken.
 pub(crate) struct ReadMemory {
     is_free: fn(usize) -> bool,
+    release: fn(),
     taken_bytes: Cell<usize>,
     is_refused: Cell<bool>,
 }
 
 impl ReadMemory {
-    pub(crate) fn new(is_free: fn(usize) -> bool) -> Self {
-        Self { is_free, taken_bytes: Cell::new(0), is_refused: Cell::new(false) }
+    pub(crate) fn new(options: &Options) -> Self {
+        let (is_free, release) = (options.is_memory_free, options.release_memory);
+        Self { is_free, release, taken_bytes: Cell::new(0), is_refused: Cell::new(false) }
     }
 
     /// Ends the read. If it was refused, it must have dropped its rows.
     pub(crate) fn reset(&self) {
         self.taken_bytes.set(0);
         // The allocators would keep the rows' memory for up to a second, and leave only the reserve to other requests.
-        // A check that fails makes them return it.
         if self.is_refused.take() {
-            (self.is_free)(usize::MAX);
+            (self.release)();
         }
     }
 

@@ -43,7 +43,7 @@ pub(crate) fn read<T>(shared: &Arc<Shared>, work: impl Fn(&PinnedRead<'_>) -> Re
             compacted,
             generation,
             is_stale: Cell::new(false),
-            memory: ReadMemory::new(shared.options.is_memory_free),
+            memory: ReadMemory::new(&shared.options),
         };
         let result = work(&pinned);
         if result.is_ok() || !pinned.is_stale.get() || attempt == MAX_ATTEMPTS {
