@@ -76,7 +76,7 @@ async fn watch_space(
             return;
         }
         let may_transfer = attempted.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL);
-        if is_full && may_transfer && raft.is_leader() && !raft.refuses_growth() {
+        if is_full && may_transfer && raft.is_leader() && has_better_leader(raft) {
             // Mixed members of earlier releases don't report a full disk, and transfer the leadership back.
             let may_return = raft.capabilities().etcd_version.is_some() && raft.engine().successor().is_some();
             attempted = (!transfer_leadership(raft).await || may_return).then(Instant::now);
@@ -121,8 +121,13 @@ impl SpaceLevel {
     }
 }
 
-/// Transfers leadership away from this member. Only called if most other members have free space. Returns false if the
-/// transfer failed.
+/// While no quorum has space, a full leader stays, so that the leadership doesn't circle. But a stalled one can't even
+/// renew leases.
+fn has_better_leader(raft: &consensus::Handle) -> bool {
+    !raft.refuses_growth() || raft.is_stalled() && raft.engine().successor().is_some_and(|id| !raft.is_disk_full_on(id))
+}
+
+/// Transfers leadership away from this member. Returns false if the transfer failed.
 async fn transfer_leadership(raft: &consensus::Handle) -> bool {
     let Some(successor) = raft.engine().successor() else { return true };
     match raft.move_leader(successor, raft.request_timeout()).await {

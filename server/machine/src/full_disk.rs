@@ -190,12 +190,6 @@ impl DiskSpace {
         self.size > MIN_WAL_BYTES
     }
 
-    /// Returns whether a temporary file of about `bytes` fits. A small one may use the space that is kept for
-    /// compactions, if a file of twice its size wouldn't release the reserve.
-    pub fn fits_temporary(self, bytes: u64) -> bool {
-        self.free >= bytes + self.min_free().min(bytes + self.reserved())
-    }
-
     /// Returns whether the disk is full, with hysteresis against flapping: a full disk needs an eighth more free space
     /// to recover.
     pub fn is_full(self, was_full: bool) -> bool {
@@ -254,12 +248,5 @@ mod tests {
     fn disk_full_threshold_is_lower_on_small_disks() {
         let min_free = |size: u64| DiskSpace { size: size << 20, free: 0 }.min_free() >> 20;
         assert_eq!([100, 256, 400, 600, 10_000].map(min_free), [25, 82, 154, 192, 192]);
-    }
-
-    #[test]
-    fn only_small_temporary_file_may_use_space_for_compactions() {
-        let fits = |free, bytes| DiskSpace { size: 1 << 40, free }.fits_temporary(bytes);
-        assert!(fits(RESERVED_BYTES + 2, 1) && !fits(RESERVED_BYTES + 1, 1));
-        assert!(fits(2 * MIN_FREE_BYTES, MIN_FREE_BYTES) && !fits(2 * MIN_FREE_BYTES - 1, MIN_FREE_BYTES));
     }
 }

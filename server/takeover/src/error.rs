@@ -68,7 +68,9 @@ pub enum Error {
     )]
     V2Keys { count: usize, examples: String },
     #[error(
-        "the conversion needs {} in {}, but only {} are free. Free some space, or enlarge the disk",
+        "the conversion needs {} in {}, but only {} are free. Free some space, or enlarge the disk. An earlier \
+         conversion may have left files named *before-import or before-revert, which you can delete if the member has \
+         served since",
         format_size(.0.needed_bytes),
         .0.dir.display(),
         format_size(.0.free_bytes)

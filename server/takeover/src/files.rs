@@ -8,7 +8,7 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_machine::disk::{self, Disk, File, RealDisk};
+use quorate_machine::disk::{self, Disk, File};
 
 use crate::Error;
 
@@ -16,7 +16,8 @@ use crate::Error;
 pub struct Files<'a>(pub &'a dyn Disk);
 
 impl Files<'_> {
-    pub const REAL: Files<'static> = Files(&RealDisk { no_fsync: false });
+    #[cfg(test)]
+    pub const REAL: Files<'static> = Files(&disk::RealDisk { no_fsync: false });
 
     /// Creates an empty file. The caller fsyncs it and its directory.
     pub fn create(self, path: &Path) -> Result<FileWriter, Error> {

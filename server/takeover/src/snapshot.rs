@@ -1,7 +1,9 @@
 //! etcd's Raft snapshots: a `raftpb.Snapshot` with the position, the voters and the v2 store, plus a database file.
 
+use std::io::Write;
 use std::path::Path;
 
+use quorate_format::bbolt::{self, FileLayout, SequentialFile};
 use quorate_format::position::Position;
 use quorate_member::takeover::EtcdVersion;
 use quorate_proto::raftpb;
@@ -11,7 +13,7 @@ use crate::MixedState;
 use crate::etcd::cluster::decode_membership;
 use crate::etcd::database::{self, Database, DatabaseWriter};
 use crate::etcd::{Cluster, Mismatches, Release, snap};
-use crate::files::{self, Files};
+use crate::files;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -28,6 +30,10 @@ pub enum Error {
     ReceiverTooOld { cluster: Release, receiver: EtcdVersion },
     #[error("the transfer was cancelled")]
     Cancelled,
+    #[error("two reads of the store have returned different rows")]
+    Changed,
+    #[error(transparent)]
+    Database(#[from] bbolt::Error),
     #[error(transparent)]
     Files(#[from] crate::Error),
     #[error(transparent)]
@@ -45,25 +51,44 @@ impl Error {
     }
 }
 
-/// Writes the store as of now to a database at `path`, and returns the matching snapshot. `receiver` is the version of
-/// the etcd that will load it, if known.
-pub fn export(
-    store: &Store,
-    path: &Path,
+/// One view of the store as a snapshot. Its database is encoded again while it is sent, so it needs no disk space.
+pub struct Export<'a> {
+    view: &'a ExportView<'a>,
     receiver: Option<EtcdVersion>,
-    is_cancelled: impl Fn() -> bool,
-) -> Result<raftpb::Snapshot, Error> {
-    store.with_export_view(|view| export_view(view, path, receiver, is_cancelled))
+    layout: FileLayout,
+    pub snapshot: raftpb::Snapshot,
 }
 
-fn export_view(
+impl<'a> Export<'a> {
+    /// Reads all rows. `receiver` is the version of the etcd that will load the database, if known.
+    pub fn prepare(
+        view: &'a ExportView<'a>,
+        receiver: Option<EtcdVersion>,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<Self, Error> {
+        let (snapshot, layout) = encode(view, SequentialFile::first_pass(), receiver, is_cancelled)?;
+        Ok(Self { view, receiver, layout, snapshot })
+    }
+
+    pub fn database_bytes(&self) -> u64 {
+        self.layout.size_bytes
+    }
+
+    /// After an error, `out` may have an invalid database of any size.
+    pub fn write_database(&self, out: impl Write) -> Result<(), Error> {
+        let (_, layout) = encode(self.view, SequentialFile::second_pass(&self.layout, out), self.receiver, || false)?;
+        if layout == self.layout { Ok(()) } else { Err(Error::Changed) }
+    }
+}
+
+fn encode(
     view: &ExportView<'_>,
-    path: &Path,
+    file: SequentialFile<impl Write>,
     receiver: Option<EtcdVersion>,
     is_cancelled: impl Fn() -> bool,
-) -> Result<raftpb::Snapshot, Error> {
+) -> Result<(raftpb::Snapshot, FileLayout), Error> {
     let state = MixedState::load(view)?;
-    let (mut database, mut release) = (DatabaseWriter::create(Files::REAL, path)?, None);
+    let (mut database, mut release) = (DatabaseWriter::create(file)?, None);
     let exported = view.export(
         |exported| {
             exported_cluster(exported).map(|cluster| database::member_rows(&cluster, &state)).unwrap_or_default()
@@ -85,8 +110,8 @@ fn export_view(
             Ok(database.put(bucket, key, value)?)
         },
     )?;
-    database.finish()?;
-    Ok(snap::to_raft(exported.applied, &exported_cluster(&exported).ok_or(Error::NoMembers)?, &state, release))
+    let cluster = exported_cluster(&exported).ok_or(Error::NoMembers)?;
+    Ok((snap::to_raft(exported.applied, &cluster, &state, release), database.finish()?.into_layout()))
 }
 
 fn exported_cluster(ExportMeta { applied: _, membership, attributes, removed }: &ExportMeta) -> Option<Cluster> {
@@ -183,6 +208,15 @@ mod tests {
         MixedState { v2, mislisted: [2].into(), is_finalizing: false }
     }
 
+    fn export(store: &Store, path: &Path, receiver: EtcdVersion) -> Result<raftpb::Snapshot, Error> {
+        store.with_export_view(|view| {
+            let export = Export::prepare(view, Some(receiver), || false)?;
+            export.write_database(std::fs::File::create(path).unwrap())?;
+            assert_eq!(path.metadata().unwrap().len(), export.database_bytes());
+            Ok(export.snapshot)
+        })
+    }
+
     fn refusal(snapshot: &raftpb::Snapshot, applied_index: u64, sender: EtcdVersion) -> Error {
         let dir = tempfile::tempdir().unwrap();
         write_database(&dir.path().join("db"), "3.5.0", Position::new(3, applied_index));
@@ -201,7 +235,7 @@ mod tests {
             let prepared = received.prepare(&store, &options, &dir.path().join(release.version()), || false);
             writer.install_snapshot(prepared.unwrap()).unwrap();
 
-            assert_eq!(export(&store, &path, Some(V3_6), || false).unwrap(), snapshot);
+            assert_eq!(export(&store, &path, V3_6).unwrap(), snapshot);
             let exported = Database::open(&path).unwrap();
             assert_eq!(
                 (exported.applied().unwrap(), exported.cluster().unwrap()),
@@ -209,8 +243,8 @@ mod tests {
             );
             assert_eq!(exported.get(Bucket::Meta, database::STORAGE_VERSION).unwrap().is_some(), has_storage_version);
         }
-        assert!(matches!(export(&store, &path, Some(V3_5), || false), Err(Error::ReceiverTooOld { .. })));
-        assert!(matches!(export(&store, &path, None, || true), Err(Error::Cancelled)));
+        assert!(matches!(export(&store, &path, V3_5), Err(Error::ReceiverTooOld { .. })));
+        store.with_export_view(|view| assert!(matches!(Export::prepare(view, None, || true), Err(Error::Cancelled))));
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod check;
 mod layout;
 mod reader;
 mod rows;
+mod sequential;
 mod tree;
 mod writer;
 
@@ -20,6 +21,7 @@ pub use check::UnderfullNodes;
 pub use layout::{KEY_BYTES_MAX, PAGE_BYTES, VALUE_BYTES_MAX};
 pub use reader::{Bucket, Reader};
 pub use rows::{Row, Rows};
+pub use sequential::{FileLayout, SequentialFile};
 pub use writer::{BucketWriter, RowWriter, Writer};
 
 use std::io;

@@ -62,6 +62,11 @@ impl Reader {
         Self::new(File::open(path).map_err(Error::Read)?)
     }
 
+    /// Returns whether the file is as [`super::Writer`] has left it. Each of bbolt's commits raises the transaction id.
+    pub fn is_from_writer(&self) -> bool {
+        self.meta.transaction <= 1
+    }
+
     /// Opens the database in `file`. Ignores any bytes after the database, such as a snapshot's checksum.
     pub fn new(file: File) -> Result<Self, Error> {
         let have_bytes = file.metadata().map_err(Error::Read)?.len();

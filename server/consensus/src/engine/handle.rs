@@ -407,8 +407,17 @@ impl Handle {
         self.0.local.is_stalled.send_if_modified(|known| std::mem::replace(known, is_stalled) != is_stalled);
     }
 
+    pub fn is_stalled(&self) -> bool {
+        *self.0.local.is_stalled.borrow()
+    }
+
     pub fn has_full_disk(&self) -> bool {
-        self.0.local.heartbeats.is_full(self.0.local.identity.member_id)
+        self.is_disk_full_on(self.0.local.identity.member_id)
+    }
+
+    /// Only a leader is sure to know that of its peers.
+    pub fn is_disk_full_on(&self, member: u64) -> bool {
+        self.0.local.heartbeats.is_full(member)
     }
 
     /// Returns whether writes that grow the data are refused, because most members' disks are full.

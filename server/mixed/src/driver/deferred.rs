@@ -39,6 +39,9 @@ impl Deferred {
 impl Driver {
     /// Passes a proposal to Raft. Returns false if it has no effect, and may be repeated.
     pub(super) fn propose(&mut self, kind: EntryKind, data: Bytes) -> bool {
+        if kind == EntryKind::ConfChange {
+            self.disarm_before_own_removal(&data);
+        }
         let has_earlier = || self.deferred.entries.iter().any(|(_, entry)| entry.kind == EntryKind::Normal);
         !(kind == EntryKind::Normal && has_earlier()) && self.propose_within_backlog(kind, data)
     }

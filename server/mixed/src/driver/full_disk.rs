@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use prost::Message;
-use quorate_proto::served::etcdserverpb as pb;
+use quorate_format::id::DISK_ALARM_MEMBER_ID;
+use quorate_proto::raftpb::{self, ConfChangeType};
+use quorate_proto::served::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_store::apply::{Rules, grows_data};
 use quorate_takeover::etcd::lenient::decode_request;
 use quorate_takeover::etcd::v2_store;
@@ -43,9 +45,24 @@ impl Driver {
         }
     }
 
+    /// Only a Quorate member disarms the alarm, and this one may be the last. Any other raises it again.
+    pub(super) fn disarm_before_own_removal(&mut self, change: &[u8]) {
+        let removes_self = raftpb::ConfChange::decode(change).is_ok_and(|change| {
+            (change.r#type(), change.node_id())
+                == (ConfChangeType::ConfChangeRemoveNode, self.handle.identity().member_id)
+        });
+        if removes_self && self.storage.store.alarms().iter().any(|alarm| alarm.member_id == DISK_ALARM_MEMBER_ID) {
+            let (action, alarm) = (AlarmAction::Deactivate.into(), pb::AlarmType::Nospace.into());
+            let alarm = Some(pb::AlarmRequest { action, member_id: DISK_ALARM_MEMBER_ID, alarm });
+            let request = pb::InternalRaftRequest { id: self.handle.next_request_id(), alarm, ..Default::default() };
+            self.propose_within_backlog(EntryKind::Normal, request.encode_to_vec().into());
+        }
+    }
+
     pub(super) fn lead_if_disks_are_full(&mut self) {
         if self.handle.refuses_growth()
             && !self.status.is_learner
+            && !self.handle.is_stalled()
             && self.transport.peers().get(&self.raft.leader()).is_some_and(|leader| !leader.is_quorate)
             && self.last_disruption.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL)
             // Each member's request would abort the previous one.

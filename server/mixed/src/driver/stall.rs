@@ -88,10 +88,11 @@ impl Driver {
     /// stores are slow, a new leader waits longer, and each transfer doubles this member's wait.
     fn tick_store_stall(&mut self) -> bool {
         let (options, log) = (self.startup.options(), self.raft.log());
-        // The job that watches the disks decides about a full one.
-        let is_waiting = self.raft.is_leader() && !self.applying.is_empty() && !self.handle.has_full_disk();
+        // A nearly full store may be slow while it reclaims space, and so may the successor's.
+        let (is_exhausted, is_full) = (self.handle.is_stalled(), self.handle.has_full_disk());
+        let is_waiting = self.raft.is_leader() && !self.applying.is_empty() && (is_exhausted || !is_full);
         self.stalled_for = if is_waiting { self.stalled_for + options.heartbeat } else { Duration::ZERO };
-        let is_new_leader = log.term_of(log.applied()) != Some(self.raft.term());
+        let is_new_leader = log.term_of(log.applied()) != Some(self.raft.term()) && !is_exhausted;
         let timeouts = if is_new_leader { NEW_LEADER_STALL_TIMEOUTS } else { STALL_TIMEOUTS } << self.stall_doublings;
         self.stalled_for > options.election * timeouts
     }

@@ -41,8 +41,6 @@ pub enum Error {
     Timeout,
     #[error("the transfer was cancelled")]
     Cancelled,
-    #[error("the disk has no space for a copy of the database; free some, or move the leadership")]
-    NoSpace,
     #[error(transparent)]
     Decode(#[from] prost::DecodeError),
     #[error(transparent)]

@@ -6,7 +6,7 @@
 //! - [`local`]: this member's headers, and the checks of its peers' headers.
 //! - [`peer`]: the state and the tasks for one peer. [`client`] has its connections, and [`queue`] its unsent messages.
 //! - [`routes`]: the handlers. [`stream`], [`frame`]: the encoding of streams.
-//! - [`snapshot`], [`forward`]: both sides of snapshot transfers, and of the requests that only the leader serves.
+//! - [`upload`], [`snapshot`]: sending and receiving a snapshot. [`forward`]: the requests that only the leader serves.
 //! - [`digest`]: the comparison before a finalization. [`space`]: a snapshot that doesn't fit.
 
 mod client;
@@ -22,6 +22,7 @@ mod snapshot;
 mod space;
 mod stall;
 mod stream;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,40 +1,30 @@
-//! Snapshot transfers. The body is a framed `Snap` message followed by a bbolt database, which both sides keep in a
-//! temporary file.
+//! Receives a snapshot. The body is a framed `Snap` message followed by a bbolt database, which goes to a temporary
+//! file.
 
-use std::convert::Infallible;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use bytes::{Bytes, BytesMut};
-use futures::StreamExt;
-use http::{Request, StatusCode, header};
+use http::StatusCode;
 use quorate_consensus::{Direction, SnapshotTransfer};
 use quorate_format::error_chain;
-use quorate_machine::full_disk::DiskSpace;
 use quorate_machine::threads::{clean_up, spawn_blocking};
 use quorate_member::data_dir::OUTGOING_PREFIX;
 use quorate_member::takeover::EtcdVersion;
 use quorate_store::PreparedSnapshot;
 use quorate_takeover::snapshot;
 use tokio::fs::File;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
 
 use super::local::{Server, hex};
-use super::routes::{SNAPSHOT_PATH, Sender};
-use super::{Error, Event, Options, Peer, PeerInfo, Transport, frame};
+use super::routes::Sender;
+use super::{Error, Event, Options, PeerInfo, Transport, frame};
 use crate::message::{Kind, Message};
 
-const CHUNK_BYTES: usize = 256 << 10;
-/// The receiver responds after it has fsynced or imported the database. It is expected to be at least this fast.
-const IMPORT_BYTES_PER_S: u64 = 1 << 20;
+pub const CHUNK_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
@@ -43,95 +33,6 @@ pub struct ReceivedSnapshot {
     pub version: EtcdVersion,
     /// Must outlive the installation.
     pub dir: TransferDir,
-}
-
-impl Transport {
-    /// Completes a `Snap` message with the store as of now, and sends it. Ends in [`Event::SnapshotSent`].
-    pub fn send_snapshot(&self, message: Message) {
-        let (local, to, peer) = (self.0.local.clone(), message.to, self.peer(message.to));
-        tokio::spawn(async move {
-            let outcome = async {
-                let peer = peer?;
-                tokio::select! {
-                    biased;
-                    () = peer.stop.cancelled() => Err(Error::Cancelled),
-                    () = peer.unresponsive.notified() => Err(Error::Timeout),
-                    outcome = send(&peer, message) => outcome,
-                }
-            };
-            let outcome = outcome.await;
-            if let Err(error) = &outcome {
-                let error = error_chain(error);
-                tracing::warn!(remote_peer_id = hex(to), error, "failed to send database snapshot");
-                // Raft retries at once, and an export is expensive.
-                local.stop.run_until_cancelled(sleep(local.options.timing.rpc)).await;
-            }
-            local.report(Event::SnapshotSent { to, index: outcome.ok() }).await;
-        });
-    }
-}
-
-/// Returns the snapshot's index.
-async fn send(peer: &Peer, mut message: Message) -> Result<u64, Error> {
-    let _slot = peer.snapshot_slot.acquire().await;
-    let transfer = SnapshotTransfer::start(peer.local.options.observer.clone(), peer.id, Direction::Send);
-    let (local, receiver) = (peer.local.clone(), peer.info().filter(|info| !info.is_quorate).map(|info| info.version));
-    let (dir, snapshot) = run_blocking(move |cancel| {
-        let Options { store, snapshot_dir, .. } = &local.options;
-        let bytes = store.size().in_use.unsigned_abs();
-        if DiskSpace::from_path(snapshot_dir).is_ok_and(|space| !space.fits_temporary(bytes)) {
-            return Err(Error::NoSpace);
-        }
-        let dir = TransferDir::create(snapshot_dir)?;
-        let snapshot = snapshot::export(store, &dir.database(), receiver, || cancel.is_cancelled())?;
-        Ok((dir, snapshot))
-    })
-    .await?;
-    message.snapshot = Some(Box::new(snapshot));
-    let position = message.snapshot_position();
-    // Since Raft's request, the store may have applied a later leader's entries, or the finalize entry.
-    if position.term > message.term || peer.local.options.state.borrow().finalized.is_some() {
-        return Err(Error::Cancelled);
-    }
-    let file = File::open(dir.database()).await?;
-    let (snapshot_index, remote_peer_id, bytes) = (position.index, hex(peer.id), file.metadata().await?.len());
-    tracing::info!(snapshot_index, remote_peer_id, bytes, "sending database snapshot");
-    upload(peer, &message, file, bytes).await?;
-    tracing::info!(snapshot_index, remote_peer_id, bytes, "sent database snapshot");
-    transfer.succeeded();
-    Ok(snapshot_index)
-}
-
-async fn upload(peer: &Peer, message: &Message, mut file: File, file_bytes: u64) -> Result<(), Error> {
-    let stall_timeout = peer.local.options.timing.snapshot_stall;
-    let mut chunk = BytesMut::new();
-    frame::encode(message, &mut chunk);
-    let (chunks, body) = mpsc::channel::<Bytes>(1);
-    let request = Request::post(SNAPSHOT_PATH)
-        .header(header::CONTENT_TYPE, "application/octet-stream")
-        // Without a length, an aborted body could look complete. etcd panics on a truncated database.
-        .header(header::CONTENT_LENGTH, chunk.len() as u64 + file_bytes)
-        .body(Body::from_stream(ReceiverStream::new(body).map(Ok::<_, Infallible>)))?;
-    let write = async move {
-        while !chunk.is_empty() {
-            peer.meter.sent(chunk.len() as u64);
-            if timeout(stall_timeout, chunks.send(chunk.split().freeze())).await?.is_err() {
-                // The response has the cause.
-                break;
-            }
-            chunk.reserve(CHUNK_BYTES);
-            file.read_buf(&mut chunk).await?;
-        }
-        drop(chunks);
-        sleep(stall_timeout + Duration::from_secs(file_bytes / IMPORT_BYTES_PER_S)).await;
-        Err(Error::Timeout)
-    };
-    let mut connection = peer.client.connect().await?;
-    tokio::select! {
-        biased;
-        response = peer.client.send(&mut connection, request) => response.map(drop),
-        failure = write => failure,
-    }
 }
 
 /// Responds only after the import, because the leader would otherwise send the next snapshot in the meantime.
@@ -214,7 +115,7 @@ async fn import(sender: &Sender, message: &Message, mut reader: frame::Reader) -
 }
 
 /// Runs `work` off the runtime. Dropping the future cancels the token.
-async fn run_blocking<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce(CancellationToken) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let cancel = CancellationToken::new();

@@ -62,7 +62,8 @@ impl Local {
                     free = format_size(free_bytes),
                     retry_with = format_size(wanted_bytes),
                     "no space for the leader's snapshot, so this member has stopped requesting it: it needs twice the \
-                     size of the database; free some space, enlarge the disk, or remove the member"
+                     size of the database; delete the files named *before-import in the data directory, free other \
+                     space, or enlarge the disk"
                 );
             }
             sleep(POLL_INTERVAL).await;

@@ -1,11 +1,11 @@
 //! etcd's bbolt database.
 
 use std::collections::BTreeSet;
-use std::io::BufWriter;
+use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_format::bbolt::{Reader, RowWriter};
+use quorate_format::bbolt::{self, Reader, RowWriter};
 use quorate_format::position::Position;
 use quorate_store::auth::{ROOT, name};
 use quorate_store::{Bucket, MemberRows, POLICY_KEY, TAKEOVER_KEY};
@@ -14,7 +14,6 @@ use serde_json::json;
 
 use super::cluster::parse_id;
 use super::{Cluster, Member, Release};
-use crate::files::{FileWriter, Files};
 use crate::{Error, MixedState};
 
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
@@ -168,29 +167,25 @@ impl Database {
 }
 
 /// Writes a new database. Each bucket's rows must come together, in key order.
-pub struct DatabaseWriter<'a> {
-    path: &'a Path,
-    rows: RowWriter<BufWriter<FileWriter>>,
+pub struct DatabaseWriter<W: Write + Seek> {
+    rows: RowWriter<W>,
     empty: BTreeSet<Bucket>,
 }
 
-impl<'a> DatabaseWriter<'a> {
-    pub fn create(files: Files<'_>, path: &'a Path) -> Result<Self, Error> {
-        let rows = RowWriter::create(BufWriter::new(files.create(path)?)).map_err(Error::database(path))?;
-        Ok(Self { path, rows, empty: Bucket::ALL.into() })
+impl<W: Write + Seek> DatabaseWriter<W> {
+    pub fn create(file: W) -> Result<Self, bbolt::Error> {
+        Ok(Self { rows: RowWriter::create(file)?, empty: Bucket::ALL.into() })
     }
 
-    pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
+    pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), bbolt::Error> {
         self.empty.remove(&bucket);
-        self.rows.put(bucket.name(), key, value).map_err(Error::database(self.path))
+        self.rows.put(bucket.name(), key, value)
     }
 
     /// Adds the empty buckets, which etcd needs too. The file isn't fsynced.
-    pub fn finish(self) -> Result<FileWriter, Error> {
-        let Self { path, mut rows, empty } = self;
-        empty.iter().try_for_each(|bucket| rows.begin(bucket.name())).map_err(Error::database(path))?;
-        let (file, _) = rows.finish().map_err(Error::database(path))?;
-        file.into_inner().map_err(|error| Error::file(path)(error.into_error()))
+    pub fn finish(mut self) -> Result<W, bbolt::Error> {
+        self.empty.iter().try_for_each(|bucket| self.rows.begin(bucket.name()))?;
+        Ok(self.rows.finish()?.0)
     }
 }
 

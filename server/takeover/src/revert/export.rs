@@ -17,11 +17,12 @@ pub fn write(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Cluster, Error> {
     let path = &layout.partial_database();
-    let (mut database, mut bytes) = (DatabaseWriter::create(layout.files(), path)?, 0);
+    let failed = Error::database(path);
+    let (mut database, mut bytes) = (DatabaseWriter::create(layout.files().create(path)?).map_err(&failed)?, 0);
     let mut put = |bucket: Bucket, key: &[u8], value: &[u8]| {
         bytes += (key.len() + value.len()) as u64;
         progress(bytes);
-        database.put(bucket, key, value)
+        database.put(bucket, key, value).map_err(&failed)
     };
     let version = target.cluster_version.version();
     // A bucket's rows must come together, and the store may lack the version.
@@ -42,7 +43,7 @@ pub fn write(
         },
     )?;
     cluster_rows.iter().try_for_each(|(key, value)| put(Bucket::Cluster, key, value))?;
-    database.finish()?.file.sync_all().map_err(Error::file(path))?;
+    database.finish().map_err(failed)?.file.sync_all().map_err(Error::file(path))?;
     cluster.removed.extend(exported.removed);
     Ok(cluster)
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_e2e::binaries::Flavour::{Quorate, Upstream};
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::volume::Volume;
 
@@ -105,6 +106,45 @@ async fn etcd_catches_up_without_snapshot_after_disks_have_filled() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
+async fn check_warns_if_import_fits_but_snapshot_does_not() {
+    let (mut mixed, volume) = start("3.7", 2, 1024, &[]).await;
+    for key in 0..30 {
+        mixed.client(1).await.put(key.to_string(), vec![1; 1 << 20], None).await.unwrap();
+    }
+    mixed.terminate(1).await;
+    let data_dir = format!("--data-dir={}/1", volume.path().display());
+    for (free_mib, warns) in [(420, true), (600, false)] {
+        volume.fill_except(free_mib << 20).unwrap();
+        let report = Ctl::etcdutl(Quorate).unwrap().run(&["takeover", "check", &data_dir]).await.unwrap();
+        let report = report.success().unwrap();
+        assert_eq!(report.contains("for the leader's snapshot"), warns, "{report}");
+    }
+}
+
+/// Only the new member can end the refusal of writes, and only the full one leads.
+#[tokio::test]
+#[ignore = "needs root"]
+async fn leader_without_space_for_copy_of_database_brings_new_voter_up_to_date() {
+    let (mut mixed, volume) = start("3.7", 2, 1024, &["--snapshot-count=20", "--snapshot-catchup-entries=10"]).await;
+    let (mut client, value) = (mixed.client(ETCD).await, Vec::from_iter(rand::random_iter::<u8>().take(1 << 20)));
+    for key in 0..80 {
+        client.put(key.to_string(), value.clone(), None).await.unwrap();
+    }
+    mixed.switch(&[1], Quorate).await;
+    volume.fill_except(150 << 20).unwrap();
+    wait_for_alarm(&mixed, true).await;
+
+    let data_dir = mixed.cluster.dir().join("with-space");
+    mixed.cluster.member(2).flag(format!("--data-dir={}", data_dir.display()));
+    mixed.start_learner(2, Upstream).await;
+    retry("the promotion", async || client.member_promote(mixed.ids[&2]).await).await;
+    assert!(mixed.logged(1, "sent database snapshot") > 0);
+    retry("a put", async || client.put("new", "", None).await).await;
+    assert_eq!(mixed.client(2).await.get("79", None).await.unwrap().kvs()[0].value(), value);
+}
+
+#[tokio::test]
 #[ignore = "needs root, time"]
 async fn member_with_full_disk_waits_before_it_requests_leadership_that_it_gave_away() {
     let (mut mixed, volume) = start("3.7", 2, 1024, &[]).await;
@@ -118,6 +158,88 @@ async fn member_with_full_disk_waits_before_it_requests_leadership_that_it_gave_
     retry("the request", has_requested).await;
     assert!(started.elapsed() >= Duration::from_secs(10));
     retry("a Quorate leader", async || mixed.cluster.leader().await.ok().filter(|at| *at == 1).ok_or("etcd")).await;
+}
+
+/// Gives each member its own volume, and runs Quorate on the given ones.
+async fn start_on_own_volumes(quorate: &[usize]) -> (Mixed, Vec<Volume>) {
+    let (mut cluster, mut volumes) = (Cluster::builder(Upstream, 3).prepare().unwrap(), Vec::new());
+    for at in 0..3 {
+        let parent = cluster.dir().join(format!("disk-{at}"));
+        std::fs::create_dir(&parent).unwrap();
+        volumes.push(Volume::tmpfs(&parent, 1024).await.unwrap());
+        cluster.member(at).flag(format!("--data-dir={}/data", volumes[at].path().display()));
+    }
+    let mut mixed = Mixed::new("3.7", cluster).bootstrap(3, &[]).await;
+    mixed.switch(quorate, Quorate).await;
+    (mixed, volumes)
+}
+
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn leader_that_cannot_write_transfers_leadership_although_all_disks_are_nearly_full() {
+    let (mut mixed, volumes) = start_on_own_volumes(&[0, 1, 2]).await;
+    mixed.cluster.transfer_leadership(0).await.unwrap();
+    let mut client = mixed.client(1).await;
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    [1, 2, 0].into_iter().for_each(|at| volumes[at].fill_except(150 << 20).unwrap());
+    retry("the refusal", async || client.put("key", "", None).await.err().ok_or("a put")).await;
+    mixed.cluster.transfer_leadership(0).await.unwrap();
+    retry("a leader that can't write", async || {
+        volumes[0].fill().unwrap();
+        // Each delete is an entry, and the full member flushes its store after a compaction.
+        let _ = client.delete(vec![1; 1 << 20], None).await;
+        let _ = mixed.etcdctl(0, "defrag").await;
+        (mixed.logged(0, "not even for deletes") > 0).then_some(()).ok_or("not yet")
+    })
+    .await;
+    retry("a renewal", async || {
+        let _ = client.delete("key", None).await;
+        client.lease_keep_alive(lease).await.map(drop)
+    })
+    .await;
+    retry("another leader", async || mixed.cluster.leader().await.ok().filter(|at| *at != 0).ok_or("stalled")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn member_that_cannot_write_gives_leadership_to_etcd_while_no_quorum_has_space() {
+    let (mut mixed, volumes) = start_on_own_volumes(&[1, 2]).await;
+    mixed.cluster.transfer_leadership(ETCD).await.unwrap();
+    let (mut client, value) = (mixed.client(ETCD).await, Vec::from_iter(rand::random_iter::<u8>().take(1 << 20)));
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    retry("a member that can't write", async || {
+        volumes[1].fill().unwrap();
+        client.put("key", value.clone(), None).await.unwrap();
+        (mixed.logged(1, "not even for deletes") > 0).then_some(()).ok_or("not yet")
+    })
+    .await;
+    volumes[2].fill_except(150 << 20).unwrap();
+    wait_for_alarm(&mixed, true).await;
+
+    // As if it had won an election.
+    let terms = mixed.logged(1, "became leader");
+    retry("the stalled leader", async || {
+        let _ = mixed.leader_client().await.move_leader(mixed.ids[&1]).await;
+        (mixed.logged(1, "became leader") > terms).then_some(()).ok_or("not yet")
+    })
+    .await;
+    retry("another leader", async || mixed.cluster.leader().await.ok().filter(|at| *at != 1).ok_or("stalled")).await;
+    retry("a renewal", async || client.lease_keep_alive(lease).await.map(drop)).await;
+    assert_eq!(mixed.logged(1, "requesting leadership"), 0);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn alarm_ends_with_removal_of_last_quorate_member() {
+    let (mut mixed, volume) = start("3.7", 2, 1024, &[]).await;
+    mixed.switch(&[1], Quorate).await;
+    volume.fill_except(100 << 20).unwrap();
+    wait_for_alarm(&mixed, true).await;
+    let id = mixed.ids.remove(&1).unwrap();
+    mixed
+        .change_member(1, async |client| client.member_remove(id).await, |member| member.is_none().then_some(()))
+        .await;
+    wait_for_alarm(&mixed, false).await;
 }
 
 #[tokio::test]

@@ -127,12 +127,16 @@ impl Mixed {
 
     /// Starts stopped members, and waits until they are healthy.
     async fn launch(&mut self, slots: &[usize]) {
+        self.start_members(slots);
+        for &at in slots {
+            self.cluster.member(at).ready().await.unwrap();
+        }
+    }
+
+    fn start_members(&mut self, slots: &[usize]) {
         let entries: Vec<_> = self.ids.keys().map(|&at| self.member(at).initial_entry()).collect();
         for &at in slots {
             self.cluster.member(at).start(&entries.join(",")).unwrap();
-        }
-        for &at in slots {
-            self.cluster.member(at).ready().await.unwrap();
         }
     }
 
@@ -191,6 +195,11 @@ impl Mixed {
 
     /// Adds a learner in a free slot, starts it, and waits until it is healthy.
     async fn add_learner(&mut self, at: usize, flavour: Flavour) {
+        self.start_learner(at, flavour).await;
+        self.cluster.member(at).ready().await.unwrap();
+    }
+
+    async fn start_learner(&mut self, at: usize, flavour: Flavour) {
         println!("m{at} joins as {flavour}");
         let urls = [self.member(at).peer_url()];
         let add =
@@ -199,7 +208,7 @@ impl Mixed {
         self.ids.insert(at, id);
         self.select(at, flavour);
         self.cluster.member(at).flag("--initial-cluster-state=existing");
-        self.launch(&[at]).await;
+        self.start_members(&[at]);
     }
 
     async fn promote(&self, at: usize) {

@@ -2,7 +2,6 @@
 
 pub(crate) mod downgrade;
 mod hasher;
-mod sequential;
 pub(crate) mod snapshot;
 
 use std::sync::Arc;

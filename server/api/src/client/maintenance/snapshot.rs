@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorate_consensus as consensus;
-use quorate_format::bbolt;
+use quorate_format::bbolt::{self, FileLayout, SequentialFile};
 use quorate_format::go_size::format_size;
 use quorate_machine::background::{self, YieldTimer};
 use quorate_machine::pacing::Pacer;
@@ -25,7 +25,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::hasher::Hasher;
-use super::sequential::{Layout, SequentialFile};
 use crate::client::kv::large::{MAX_STALL, spawn_for_error};
 use crate::client::member::Member;
 use crate::{coop, status};
@@ -138,7 +137,7 @@ fn export(
     etcd_version: Option<EtcdVersion>,
     file: SequentialFile<impl Write>,
     mut before_row: impl FnMut(usize) -> Result<(), ExportError>,
-) -> Result<Layout, ExportError> {
+) -> Result<FileLayout, ExportError> {
     let mut database = bbolt::RowWriter::create(file)?;
     let (mut next_bucket, mut slices) = (0, YieldTimer::start());
     let written = view.export(member_rows, |bucket, key, value| -> Result<(), ExportError> {

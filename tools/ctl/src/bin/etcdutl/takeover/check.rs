@@ -181,6 +181,15 @@ impl Report {
             space.check()?;
             let (needed, free) = (format_size(space.needed_bytes), format_size(space.free_bytes));
             self.add(Status::Ok, "space", format!("needs up to {needed} in {:?}; {free} are free", space.dir));
+            // A snapshot is received as a file, and then converted.
+            let with_snapshot = space.needed_bytes + 2 * dir.database_bytes();
+            if dir.cluster().members.len() > 1 && space.dir != layout.wal_dir && space.free_bytes < with_snapshot {
+                let message = format!(
+                    "if the member falls behind during its swap, it needs up to {} for the leader's snapshot too",
+                    format_size(with_snapshot)
+                );
+                self.add(Status::Warning, "space", message);
+            }
         }
         Ok(())
     }

@@ -1,45 +1,49 @@
 //! Streams a bbolt file without storing it.
 //!
 //! The meta pages come first in the file, but are known last. So the file is written twice: once only to learn its
-//! [`Layout`], and once to send it.
+//! [`FileLayout`], and once to send it.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
-use quorate_format::bbolt::PAGE_BYTES;
+use super::PAGE_BYTES;
 
-#[derive(Clone, PartialEq, Eq)]
-pub struct Layout {
+/// The meta pages and the size of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileLayout {
     meta_pages: Vec<u8>,
+    /// The size of the whole file.
     pub size_bytes: u64,
 }
 
 /// A file that passes its bytes on in order. Only its meta pages can be overwritten.
 pub struct SequentialFile<W> {
     out: W,
-    layout: Layout,
+    layout: FileLayout,
     position: u64,
 }
 
 impl SequentialFile<io::Sink> {
+    /// Discards the bytes.
     pub fn first_pass() -> Self {
-        Self { out: io::sink(), layout: Layout { meta_pages: vec![0; 2 * PAGE_BYTES], size_bytes: 0 }, position: 0 }
+        Self { out: io::sink(), layout: FileLayout { meta_pages: vec![0; 2 * PAGE_BYTES], size_bytes: 0 }, position: 0 }
     }
 }
 
 impl<W> SequentialFile<W> {
     /// `out` gets the meta pages of `first` instead of their placeholders.
-    pub fn second_pass(first: &Layout, out: W) -> Self {
-        Self { out, layout: Layout { size_bytes: 0, ..first.clone() }, position: 0 }
+    pub fn second_pass(first: &FileLayout, out: W) -> Self {
+        Self { out, layout: FileLayout { size_bytes: 0, ..first.clone() }, position: 0 }
     }
 
-    pub fn into_layout(self) -> Layout {
+    /// Returns the layout of what was written. If it differs from the first pass, `out` has an invalid file.
+    pub fn into_layout(self) -> FileLayout {
         self.layout
     }
 }
 
 impl<W: Write> Write for SequentialFile<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Layout { meta_pages, size_bytes } = &mut self.layout;
+        let FileLayout { meta_pages, size_bytes } = &mut self.layout;
         let mut meta = meta_pages.get_mut(self.position as usize..).unwrap_or_default();
         let written = if self.position < *size_bytes {
             meta.write(bytes)?
@@ -70,9 +74,8 @@ impl<W> Seek for SequentialFile<W> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_format::bbolt::RowWriter;
-
     use super::*;
+    use crate::bbolt::RowWriter;
 
     fn write<W: Write + Seek>(file: W, rows: u32) -> W {
         let mut database = RowWriter::create(file).unwrap();
