@@ -6,6 +6,7 @@
 mod compaction;
 mod corruption;
 mod disk_alarm;
+mod finalize;
 mod full_disk;
 mod lease;
 mod memory;
@@ -19,6 +20,7 @@ pub use corruption::{
     is_comparable_with_etcd, periodic_corruption_check,
 };
 pub use disk_alarm::maintain_disk_alarm;
+pub use finalize::finalize_unless_etcd_joins;
 pub use full_disk::{wait_for_space, watch_disks};
 pub use lease::{ExpiryObserver, Lessor, Revocation};
 pub use memory::{evict_old_events, flush_when_idle};

@@ -1,8 +1,8 @@
 //! Decides whether an imported member joins a mixed cluster or a native one.
 //!
 //! One peer that uses rafthttp makes the member mixed. It becomes native only together with a quorum, and only if it
-//! finds no such peer. A rolling swap always leaves one running. Each member uses one protocol, so even if a failure
-//! splits the cluster, at most one side has a quorum.
+//! finds no such peer. A rolling swap always leaves one running, but a restore doesn't. Each member uses one protocol,
+//! so even if a failure splits the cluster, at most one side has a quorum.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use quorate_consensus::transport::activity_log;
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
-use quorate_member::takeover::TakeoverState;
+use quorate_member::takeover::{EtcdVersion, TakeoverState};
 use quorate_takeover::etcd::{Cluster, EtcdDir, Member, Release, members_in};
 use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::dial::{Dialer, Resolution};
@@ -33,6 +33,10 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(15);
 const WAITS_FOR_QUORUM: &str = "waiting to import the data directory of etcd until a quorum of the members runs \
     Quorate, or one runs etcd; until then, etcd can start on it again. If the others are lost for good, start this \
     member with --force-new-cluster";
+const WAITS_FOR_OTHERS: &str = "waiting to import the data directory of etcd, because the other members may run etcd";
+const STARTS_MIXED: &str = "starting a mixed cluster, because the absent members may run etcd; it finalizes itself if \
+    they run Quorate or are removed. If this member restarts before that, run `etcdctl takeover finalize`";
+const STARTS_NATIVE: &str = "starting a native cluster without some members; they can only join with Quorate";
 const WAITS_FOR_ALL: &str = "waiting to import the snapshot of a mixed cluster until all members run Quorate, or one \
     runs etcd. If some are lost for good, restore the snapshot again without them in --initial-cluster";
 
@@ -42,6 +46,14 @@ pub struct EtcdCluster<'a> {
     dial: Dialer,
     identity: Identity,
     members: Vec<ListedMember>,
+}
+
+/// How an imported member starts.
+pub enum ImportMode {
+    Native,
+    Mixed(TakeoverState),
+    /// Mixed, although no member is known to run etcd.
+    Undecided(TakeoverState),
 }
 
 /// What a member's peer port shows.
@@ -95,17 +107,18 @@ impl<'a> EtcdCluster<'a> {
         takeover(source, &self.protocols().await)
     }
 
-    /// Repeats [`EtcdCluster::find_takeover`]. Returns `None` once a quorum of voters is native or also waits. After
-    /// the restore of a mixed cluster, all members must wait, or one must be native.
-    pub async fn wait_for_peers(&self, source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
-        let (mut backoff, warnings, mut quorum_since) = (RETRY_BACKOFF, Throttle::default(), None);
+    /// Repeats [`EtcdCluster::find_takeover`]. Ends once a quorum of voters is native or also waits. After the
+    /// restore of a mixed cluster, all members must wait, or one must be native.
+    pub async fn wait_for_peers(&self, source: &EtcdDir) -> Result<ImportMode, Error> {
+        let (mut backoff, mut quorum_since) = (RETRY_BACKOFF, None);
+        let [warnings, timeout_warnings] = <[Throttle; 2]>::default();
         let was_mixed = source.restores_mixed_cluster()?;
         loop {
             let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
             // The protocols come second, because a mixed member that has just started looks ready too.
             let protocols = self.protocols().await;
             if let Some(state) = takeover(source, &protocols)? {
-                return Ok(Some(state));
+                return Ok(ImportMode::Mixed(state));
             }
             // Release 90d04af5 serves no process ID.
             let is_native =
@@ -121,17 +134,27 @@ impl<'a> EtcdCluster<'a> {
                 true if states.contains(&PeerState::Absent) && !source.has_run() => RESTORE_TIMEOUT,
                 _ => Duration::ZERO,
             };
+            let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
+            let peer_urls: Vec<_> = missing.flat_map(|member| &member.peer_urls).collect();
             if quorum_since.is_some_and(|since| since.elapsed() >= delay) {
-                return Ok(None);
+                if delay.is_zero() {
+                    return Ok(ImportMode::Native);
+                }
+                // Without an absent member, an unidentified one may have found all others waiting, and be native.
+                let state = undecided_takeover(source)?.filter(|_| states.contains(&PeerState::Absent));
+                tracing::warn!(?peer_urls, "{}", if state.is_some() { STARTS_MIXED } else { STARTS_NATIVE });
+                return Ok(state.map_or(ImportMode::Native, ImportMode::Undecided));
             }
             if let Some(PeerState::Foreign(other)) = states.iter().find(|state| matches!(state, PeerState::Foreign(_)))
             {
                 if warnings.allows_about(*other) {
                     activity_log::log_foreign_cluster(self.identity.cluster_id, *other);
                 }
+            } else if has_quorum && delay < Duration::MAX {
+                if timeout_warnings.allows() {
+                    tracing::warn!(?peer_urls, timeout = ?delay, "{WAITS_FOR_OTHERS}");
+                }
             } else if warnings.allows() {
-                let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
-                let peer_urls: Vec<_> = missing.flat_map(|member| &member.peer_urls).collect();
                 tracing::warn!(?peer_urls, "{}", if was_mixed { WAITS_FOR_ALL } else { WAITS_FOR_QUORUM });
             }
             backoff.wait().await;
@@ -165,6 +188,14 @@ impl<'a> EtcdCluster<'a> {
             PeerState::Absent
         }
     }
+}
+
+/// A snapshot that etcd has served doesn't show whether its cluster was mixed.
+fn undecided_takeover(source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
+    let is_from_etcd = source.restores_etcd_snapshot()?;
+    let release = source.release.filter(|release| is_from_etcd && *release >= Release::V3_5);
+    let etcd_version = release.and_then(|release| EtcdVersion::parse(&release.version()));
+    Ok(etcd_version.map(|etcd_version| TakeoverState { etcd_version, finalized: None }))
 }
 
 fn takeover(source: &EtcdDir, protocols: &PeerProtocols) -> Result<Option<TakeoverState>, Error> {

@@ -15,7 +15,7 @@ pub mod static_list;
 
 pub use discovery::url as discovery_url;
 pub use error::Error;
-pub use etcd_cluster::{EtcdCluster, check_etcd_peers};
+pub use etcd_cluster::{EtcdCluster, ImportMode, check_etcd_peers};
 pub use first_start::{BootstrapInfo, check_learners, identify};
 pub use import::prepare_import;
 pub use initial_entry::{ensure_first_entry, first_entry};

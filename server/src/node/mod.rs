@@ -91,11 +91,12 @@ async fn run_in(
     // Boxed, so that this large future's memory is freed after startup.
     let opening = Box::pin(open::open(&recovery, &sockets, pod));
     let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(ExitReason::Stopped) };
-    let Some(opened) = opened? else { return Ok(ExitReason::Removed) };
+    let Some((opened, is_undecided)) = opened? else { return Ok(ExitReason::Removed) };
     let _running = RunningMarker::create(&data_dir);
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: None };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
-    run_opened(&recovery, pod, log, &stop, StartupResources { sockets, disks, hook, gateway_routes }, opened).await
+    let prepared = StartupResources { sockets, disks, hook, gateway_routes, is_undecided };
+    run_opened(&recovery, pod, log, &stop, prepared, opened).await
 }
 
 /// Resources acquired before the WAL and the store are opened.
@@ -105,6 +106,8 @@ struct StartupResources {
     hook: client::Hook,
     /// `None` if the JSON gateway is disabled.
     gateway_routes: Option<gateway::Routes>,
+    /// Whether the member is mixed only because others were absent at its import.
+    is_undecided: bool,
 }
 
 /// Starts the components on an open WAL and store. Shuts them down gracefully when `stop` is cancelled or one fails.
@@ -117,7 +120,7 @@ async fn run_opened(
     opened: OpenedMember,
 ) -> Result<ExitReason, Error> {
     let Recovery { config, data_dir, dial, host: &Host { metrics, disk_full_gate, .. } } = *recovery;
-    let StartupResources { mut sockets, disks, hook, gateway_routes } = prepared;
+    let StartupResources { mut sockets, disks, hook, gateway_routes, is_undecided } = prepared;
     let OpenedMember { identity, wal, store, writer, is_restart } = opened;
     let observer = Arc::new(RaftObserver::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
     let options = raft_options(config, identity, data_dir, dial.clone(), observer.clone());
@@ -154,6 +157,7 @@ async fn run_opened(
     running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, pod, data_dir);
     announce::serving_peers(config, identity.member_id);
     let jobs = running.start_jobs(config, data_dir, dial, wal, disks, disk_full_gate);
+    running.finalize_if(is_undecided, &jobs);
 
     let serve = async {
         let pod_jobs = match pod {
@@ -414,6 +418,13 @@ impl RunningMember {
         );
         self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(diverting));
         stop
+    }
+
+    fn finalize_if(&self, is_undecided: bool, stop: &CancellationToken) {
+        if is_undecided {
+            let finalizing = jobs::finalize_unless_etcd_joins(self.member.raft().clone());
+            self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(finalizing));
+        }
     }
 
     /// Runs the steps of a graceful shutdown that need the peers. Each may take `timeout`.

@@ -15,18 +15,19 @@ use super::host::Host;
 use super::observers::StoreObserver;
 use super::sockets::Sockets;
 use super::statefulset::Pod;
-use crate::bootstrap;
+use crate::bootstrap::{self, ImportMode};
 use crate::recovery::{self, OpenedMember, Recovery, StartOutcome};
 
-/// Opens or creates the member's data. Returns `None` if it was removed from the cluster.
+/// Opens or creates the member's data. Returns `None` if it was removed from the cluster. Also returns whether it has
+/// just started as [`ImportMode::Undecided`].
 pub async fn open(
     recovery: &Recovery<'_, Host<'_>>,
     sockets: &Sockets,
     pod: Option<&Pod>,
-) -> Result<Option<OpenedMember>, Error> {
+) -> Result<Option<(OpenedMember, bool)>, Error> {
     let Recovery { config, data_dir, host, .. } = *recovery;
     let has_import = database_to_import(&config.data_dir).is_some();
-    sockets.serve_if_slow(config, host.metrics, Waiting::Import, import(recovery, sockets)).await?;
+    let is_undecided = sockets.serve_if_slow(config, host.metrics, Waiting::Import, import(recovery, sockets)).await?;
     let starting = recovery.start();
     // A response during the import has ended a pod's startup probe, and this start reads all values.
     let started = match has_import {
@@ -47,12 +48,13 @@ pub async fn open(
         let defragmented = defragment_at_start(&opened.store, config.bootstrap_defrag_threshold_megabytes).await;
         defragmented.map_err(recovery::Error::from)?;
     }
-    Ok(Some(opened))
+    Ok(Some((opened, is_undecided)))
 }
 
 /// Imports etcd's data, if the directory has any. A member of a cluster first waits until its peers determine the peer
-/// protocol. Meanwhile etcd's files are untouched, so a rollback needs no conversion.
-async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<(), bootstrap::Error> {
+/// protocol. Meanwhile etcd's files are untouched, so a rollback needs no conversion. Returns whether the protocol is
+/// still undecided.
+async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<bool, bootstrap::Error> {
     let Recovery { config, data_dir, dial, .. } = *recovery;
     // Waiting peers neither count an anonymous process toward their quorum, nor wait for it to identify.
     let anonymous = ProcessId::new(Identity { cluster_id: 0, member_id: NO_MEMBER });
@@ -61,20 +63,25 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
         Some(_) => sockets.serve_peers_during(anonymous, preparing).await,
         None => preparing.await,
     };
-    let Some(import) = prepared? else { return Ok(()) };
+    let Some(import) = prepared? else { return Ok(false) };
     if config.force_new_cluster {
-        return Ok(import.complete(None)?);
+        return Ok(import.complete(None).map(|()| false)?);
     }
     let source = import.source();
     if source.is_removed {
-        return Ok(data_dir.mark_removed()?);
+        return Ok(data_dir.mark_removed().map(|()| false)?);
     }
     let cluster = bootstrap::EtcdCluster::new(config, dial, source.identity, source.cluster().clone());
-    let mut takeover = sockets.serve_peers_during(anonymous, cluster.find_takeover(source)).await?;
-    if takeover.is_none() && source.cluster().members.len() > 1 {
-        takeover = sockets.serve_peers_during(ProcessId::new(source.identity), cluster.wait_for_peers(source)).await?;
-    }
-    Ok(import.complete(takeover)?)
+    let mode = match sockets.serve_peers_during(anonymous, cluster.find_takeover(source)).await? {
+        Some(state) => ImportMode::Mixed(state),
+        None if source.cluster().members.len() <= 1 => ImportMode::Native,
+        None => sockets.serve_peers_during(ProcessId::new(source.identity), cluster.wait_for_peers(source)).await?,
+    };
+    import.complete(match mode {
+        ImportMode::Native => None,
+        ImportMode::Mixed(state) | ImportMode::Undecided(state) => Some(state),
+    })?;
+    Ok(matches!(mode, ImportMode::Undecided(_)))
 }
 
 /// Starts a new member for the first time.

@@ -1,5 +1,6 @@
 //! Recovers a member's state from etcd's files, whether etcd was stopped, killed or copied while it ran.
 
+use quorate_format::data_dir::QUORATE_SNAPSHOT;
 use quorate_format::position::Position;
 use quorate_format::wal::{ConfState, Entry, FRAME_OVERHEAD_BYTES_MAX, State};
 use quorate_member::identity::Identity;
@@ -27,6 +28,8 @@ pub struct EtcdDir {
     pub state: State,
     /// Whether a committed entry has removed this member.
     pub is_removed: bool,
+    /// Whether the restore that wrote the directory has recognized a snapshot of Quorate.
+    is_from_quorate: bool,
     pub(crate) database: Database,
     wal: EtcdWal,
     at_applied: Replay,
@@ -67,6 +70,7 @@ impl EtcdDir {
             last,
             state,
             is_removed,
+            is_from_quorate: layout.member().join(QUORATE_SNAPSHOT).exists(),
             database,
             wal,
             at_applied,
@@ -104,6 +108,11 @@ impl EtcdDir {
     /// Returns whether this is a restored snapshot of a mixed cluster, on which etcd has never run.
     pub fn restores_mixed_cluster(&self) -> Result<bool, Error> {
         Ok(!self.has_run() && self.database.is_from_mixed_cluster()?)
+    }
+
+    /// Returns whether this may be a restored snapshot that etcd has served, on which etcd has never run.
+    pub fn restores_etcd_snapshot(&self) -> Result<bool, Error> {
+        Ok(!self.has_run() && !self.is_from_quorate && !self.database.has_policy()?)
     }
 
     pub fn database_bytes(&self) -> u64 {

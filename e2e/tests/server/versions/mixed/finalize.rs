@@ -150,6 +150,65 @@ async fn restored_quorum_of_mixed_cluster_waits_for_last_member_without_a_timeou
     assert_restored(&mut mixed, Stage::Mixed).await;
 }
 
+/// Returns a quorum that serves without the third member.
+async fn restore_without_last_member(release: &'static str) -> Mixed {
+    let mut mixed = Mixed::start(release, 3, &[]).await;
+    restore_onto_quorum(&mut mixed).await;
+    mixed.cluster.member(0).ready().await.unwrap();
+    mixed.cluster.member(1).ready().await.unwrap();
+    mixed
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn etcd_joins_restored_quorum_that_serves_already() {
+    let join = async |release| {
+        let mut mixed = restore_without_last_member(release).await;
+        mixed.launch(&[2]).await;
+        assert_restored(&mut mixed, Stage::Mixed).await;
+        mixed.switch(&[2], Flavour::Quorate).await;
+        mixed.assert_agreement().await;
+        mixed.wait_for_stage(Stage::Ready).await;
+    };
+    futures::future::join_all(["3.5", "3.6", "3.7"].map(join)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn restored_quorum_finalizes_itself_once_last_member_runs_quorate_or_is_removed() {
+    let finish = async |is_removed| {
+        let mut mixed = restore_without_last_member("3.7").await;
+        if is_removed {
+            let mut client = mixed.client(0).await;
+            let list = client.member_list().await.unwrap();
+            let absent = list.members().iter().find(|member| member.client_urls().is_empty()).unwrap().id();
+            retry("the removal", async || client.member_remove(absent).await).await;
+            mixed.ids.remove(&2);
+        } else {
+            mixed.select(2, Flavour::Quorate);
+            mixed.launch(&[2]).await;
+        }
+        mixed.wait_for_stage(Stage::Native).await;
+        assert_eq!(mixed.client(1).await.get("key", None).await.unwrap().count(), 1);
+    };
+    futures::future::join_all([false, true].map(finish)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
+    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+    mixed.switch(&[0, 1, 2], Flavour::Quorate).await;
+    mixed.wait_for_stage(Stage::Ready).await;
+    retry("the finalization", async || mixed.etcdctl(0, "takeover finalize").await.success()).await;
+    mixed.wait_for_stage(Stage::Native).await;
+    restore_onto_quorum(&mut mixed).await;
+    mixed.cluster.member(0).ready().await.unwrap();
+    mixed.cluster.member(1).ready().await.unwrap();
+    let (status, late) = (mixed.etcdctl(0, "takeover status").await.success().unwrap(), mixed.member(2).name());
+    assert!(status.contains("Stage: native") && status.contains(&format!("because etcd can't: {late}.")), "{status}");
+}
+
 #[tokio::test]
 async fn mixed_cluster_that_is_restored_onto_quorate_only_is_native() {
     let mut mixed = Mixed::start("3.7", 3, &[]).await;

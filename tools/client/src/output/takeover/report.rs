@@ -12,6 +12,8 @@ pub struct TakeoverReport {
     pub status: TakeoverStatus,
     pub warnings: BTreeSet<String>,
     pub inventory: InventoryComparison,
+    /// The names of a native cluster's members that have never joined it.
+    pub absent: Vec<String>,
     tolerated: Vec<ToleratedRequests>,
     /// Whether a member has reported a warning.
     is_blocked: bool,
@@ -35,6 +37,7 @@ impl TakeoverReport {
             status,
             warnings: BTreeSet::new(),
             inventory: InventoryComparison::default(),
+            absent: Vec::new(),
             tolerated: Vec::new(),
             is_blocked: false,
         }
@@ -95,6 +98,8 @@ impl TakeoverReport {
     fn next_step(&self) -> String {
         let step = if self.is_blocked {
             "Fix the causes of the warnings, before you switch a member or finalize.".to_owned()
+        } else if !self.absent.is_empty() {
+            format!("Start Quorate on the members that haven't joined, because etcd can't: {}.", self.absent.join(", "))
         } else if self.inventory.differences.is_empty() || self.status.differs() {
             self.status.next_step()
         } else {

@@ -44,6 +44,14 @@ pub(super) async fn complete(report: &mut TakeoverReport, globals: &Globals, mut
     });
 }
 
+/// A member publishes its client URLs when it first joins. After a restore, etcd members never do.
+pub(super) async fn find_absent_members(report: &mut TakeoverReport, mut client: Client) {
+    // A learner doesn't serve the list.
+    let Ok(list) = client.call(pb::MemberListRequest::default()).await else { return };
+    let absent = list.members.into_iter().filter(|member| member.client_ur_ls.is_empty());
+    report.absent = absent.map(|one| if one.name.is_empty() { format!("{:x}", one.id) } else { one.name }).collect();
+}
+
 async fn compare_with_etcd(
     finder: &Finder<'_>,
     status: &TakeoverStatus,

@@ -54,8 +54,9 @@ impl Takeover {
             status = TakeoverStatus(StatusResponse { member_id: status.0.member_id, ..Default::default() });
         }
         let mut report = TakeoverReport::new(status);
-        if report.status.0.stage() != Stage::Native {
-            gather::complete(&mut report, &session.globals, client).await;
+        match report.status.0.stage() {
+            Stage::Native => gather::find_absent_members(&mut report, client).await,
+            _ => gather::complete(&mut report, &session.globals, client).await,
         }
         if session.output.format != Format::Table {
             return session.output.print(&report);
