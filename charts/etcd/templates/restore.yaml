@@ -18,7 +18,7 @@
 {{- /* The new cluster's ID derives from the token. It must be new, to keep the backups of two histories apart. */}}
 {{- $args := list "restore" (print "--data-dir=" $dataDir) (print "--name=" $pod) (print "--initial-cluster=" $pod "=" $url)
   (print "--initial-advertise-peer-urls=" $url) (print "--initial-cluster-token=" $id "-" $.Release.Revision)
-  "--bump-revision=1000000000" "--mark-compacted" }}
+  "--bump-revision=1000000000" "--bump-above-store" "--mark-compacted" }}
 {{- if ne $id "latest" }}
 {{- $args = append $args (print "--id=" $id) }}
 {{- end }}

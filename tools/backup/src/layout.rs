@@ -5,6 +5,7 @@
 //! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own prefix
 //! changes/CLUSTER/AFTER-LAST-SHA256  recorded changes of the revisions AFTER + 1 to LAST
 //! changes/CLUSTER/access/NAME        users, roles and policy after a change
+//! changes/CLUSTER/rollbacks/MS-REV   empty; when the cluster had gone back to an earlier revision
 //! changes/CLUSTER/since/UNIX_MS      empty; when the cluster first wrote to the store
 //! ```
 //!
@@ -18,6 +19,7 @@ use jiff::Timestamp;
 pub const BACKUPS: &str = "backups";
 pub const CHANGES: &str = "changes";
 pub const ACCESS: &str = "access";
+pub const ROLLBACKS: &str = "rollbacks";
 pub const SINCE: &str = "since";
 pub const MANIFEST: &str = "manifest.json";
 const ID_BYTES_MAX: usize = 128;

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use super::undo::endpoints;
 
 const RECIPIENT: &str = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `quorate-backup` with an empty backup store in a temporary directory.
 pub(super) struct Fixture {

@@ -23,11 +23,11 @@ const BOOTSTRAP: &str = "restore --latest --allow-empty --bump-revision=10000000
 const BUMP: &str = "--bump-revision=1000000000 --mark-compacted --bump-above-store";
 
 /// Runs the operator's init container, and starts the member. Returns the report too.
-async fn bootstrap(fixture: &Fixture) -> (Cluster, Value) {
+pub(super) async fn bootstrap(fixture: &Fixture) -> (Cluster, Value) {
     start_with(fixture, BOOTSTRAP).await
 }
 
-async fn start_with(fixture: &Fixture, restore: &str) -> (Cluster, Value) {
+pub(super) async fn start_with(fixture: &Fixture, restore: &str) -> (Cluster, Value) {
     let mut cluster = unstarted();
     // The token gives each cluster its own ID, even if a port is reused.
     let flags = target_flags(&cluster).replace("=restored", &format!("={}", cluster.dir().display()));
@@ -92,6 +92,21 @@ async fn second_restore_of_one_backup_raises_the_revision_and_succeeds_the_first
     }
     drop(cluster);
     assert_eq!(contents(&mut bootstrap(&fixture).await.0.client().await.unwrap()).await, "c=1");
+}
+
+#[tokio::test]
+async fn restore_of_backup_or_snapshot_file_bumps_above_a_given_revision() {
+    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    write(&mut cluster.client().await.unwrap(), "a=1 b=1").await;
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    fixture.succeeds("export --output=@/store/file.db").await;
+    for source in ["", "--snapshot=file.db"] {
+        for (known, expected) in [(500, 510), (1, 13)] {
+            let bump = format!("--bump-revision=10 --mark-compacted --bump-above={known}");
+            let report = fixture.succeeds(&format!("restore {source} {bump} {}", target_flags(&unstarted()))).await;
+            assert_eq!(report["restored"]["bumpedTo"], expected, "{report}");
+        }
+    }
 }
 
 #[tokio::test]

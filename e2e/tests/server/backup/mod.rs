@@ -6,5 +6,6 @@ pub(crate) mod cli;
 pub(crate) mod latest;
 pub(crate) mod mirror;
 pub(crate) mod policy;
+pub(crate) mod rollback;
 pub(crate) mod undo;
 pub(crate) mod workload_identity;

@@ -119,9 +119,9 @@ impl ChunkBuilder {
     }
 
     /// Checks that the cluster hasn't been rolled back. `cluster_revision` is its revision, from a linearizable read
-    /// before the watch starts.
-    pub fn check_no_rollback(&self, cluster_revision: i64) -> Result<(), WatchError> {
-        let recorded = self.last_complete();
+    /// before the watch starts. `backup` is that of the newest backup before that read.
+    pub fn check_no_rollback(&self, backup: Option<i64>, cluster_revision: i64) -> Result<(), WatchError> {
+        let recorded = self.last_complete().max(backup.unwrap_or(0));
         if cluster_revision < recorded {
             Err(WatchError::RolledBack { recorded, now: cluster_revision })
         } else {
@@ -434,7 +434,8 @@ mod tests {
         // A compaction at revision 4 has removed the tombstone.
         assert_eq!(start_watch(delete(4, "a"), vec![put(5, "b", 0)]), Ok(()));
         let mut builder = builder(None);
-        assert!(builder.check_no_rollback(3).unwrap_err().is_gap());
+        assert!(builder.check_no_rollback(None, 3).unwrap_err().is_gap());
+        assert_eq!([20, 21].map(|backup| builder.check_no_rollback(Some(backup), 20).is_ok()), [true, false]);
         let compacted = WatchResponse { canceled: true, compact_revision: 9, ..response(12, Vec::new()) };
         assert_eq!(builder.push(compacted, 100), Err(WatchError::Compacted { from: 4, compacted: 9 }));
     }

@@ -5,14 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
 use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::survey::CLUSTERS_MAX;
 use super::{
-    ACCESS_FORMAT, AccessCheck, AccessName, AccessState, Chunk, ChunkError, ChunkName, RecoveryTarget, access,
+    ACCESS_FORMAT, AccessCheck, AccessName, AccessState, Chunk, ChunkError, ChunkName, HistoryId, RecoveryTarget,
+    StoredChunk, access,
 };
+use crate::catalogue::modified;
 use crate::codec::{self, DecryptionKeys, Encoding};
 use crate::layout;
 use crate::manifest::{BYTES_MAX, Compression, Encryption, Manifest};
@@ -77,9 +80,11 @@ impl From<object_store::Error> for ChunkStoreError {
 /// Reads and writes one cluster's change log chunks in the object store.
 #[derive(Clone)]
 pub struct ChunkStore {
-    store: Arc<dyn ObjectStore>,
+    pub(super) store: Arc<dyn ObjectStore>,
     cluster_id: u64,
     branch: Option<String>,
+    /// See [`Self::at`]. `None` means the present.
+    pub(super) time: Option<Timestamp>,
     encoding: Encoding,
     keys: DecryptionKeys,
 }
@@ -87,13 +92,19 @@ pub struct ChunkStore {
 impl ChunkStore {
     pub fn new(store: Arc<dyn ObjectStore>, cluster_id: u64) -> Self {
         let encoding = Encoding { compression: Compression::Zstd, recipients: Vec::new() };
-        Self { store, cluster_id, branch: None, encoding, keys: DecryptionKeys::default() }
+        Self { store, cluster_id, branch: None, time: None, encoding, keys: DecryptionKeys::default() }
     }
 
     /// Opens the change log of a backup's cluster and branch, for reading only.
     pub fn for_backup(manifest: &Manifest, store: Arc<dyn ObjectStore>, keys: DecryptionKeys) -> Self {
         let cluster_id = crate::etcd::parse_id(&manifest.cluster_id).unwrap_or_default();
-        Self::new(store, cluster_id).with_branch(manifest.branch.clone()).with_encryption(Vec::new(), keys)
+        let chunk_store = Self::new(store, cluster_id).with_branch(manifest.branch.clone());
+        chunk_store.with_encryption(Vec::new(), keys).at(manifest.started)
+    }
+
+    /// Selects the history that the cluster had at this time, if it has been rolled back.
+    pub fn at(self, time: Timestamp) -> Self {
+        Self { time: Some(time), ..self }
     }
 
     pub fn with_branch(self, branch: Option<String>) -> Self {
@@ -105,8 +116,16 @@ impl ChunkStore {
         Self { encoding: Encoding { recipients, ..self.encoding }, keys, ..self }
     }
 
-    fn prefix(&self) -> String {
-        layout::changes_prefix(&format!("{:x}", self.cluster_id), self.branch.as_deref())
+    pub(super) fn history(&self) -> HistoryId {
+        HistoryId { cluster_id: format!("{:x}", self.cluster_id), branch: self.branch.clone() }
+    }
+
+    pub(super) fn prefix(&self) -> String {
+        self.history().prefix()
+    }
+
+    pub fn path(&self, name: &ChunkName) -> Path {
+        Path::from(format!("{}/{name}", self.prefix()))
     }
 
     pub fn cluster_id(&self) -> u64 {
@@ -115,10 +134,14 @@ impl ChunkStore {
 
     /// Calls `each` with the name and size of every chunk, in any order. A cluster can have millions of them.
     pub async fn for_each(&self, mut each: impl FnMut(ChunkName, u64)) -> Result<(), ChunkStoreError> {
+        self.for_each_stored(|chunk, bytes| each(chunk.name, bytes)).await
+    }
+
+    pub(super) async fn for_each_stored(&self, mut each: impl FnMut(StoredChunk, u64)) -> Result<(), ChunkStoreError> {
         let mut listed = self.store.list(Some(&Path::from(self.prefix())));
         while let Some(object) = listed.try_next().await? {
             if let Some(name) = object.location.filename().and_then(ChunkName::parse) {
-                each(name, object.size);
+                each(StoredChunk { name, stored: modified(&object).unwrap_or_default() }, object.size);
             }
         }
         Ok(())
@@ -163,11 +186,11 @@ impl ChunkStore {
         matches!(self.store.head(object).await, Err(object_store::Error::NotFound { .. }))
     }
 
-    /// Returns the revision and the manifest of this cluster's newest backup at or before `max_revision`.
-    pub async fn newest_backup(&self, max_revision: i64) -> Result<Option<(i64, Path)>, ChunkStoreError> {
-        let cluster_id = format!("{:x}", self.cluster_id);
+    /// Returns the revision and the manifest of each backup of this cluster since its last rollback, the newest last.
+    pub async fn current_backups(&self) -> Result<Vec<(i64, Path)>, ChunkStoreError> {
+        let (cluster_id, period) = (format!("{:x}", self.cluster_id), self.period().await?);
         let mut listed = self.store.list(Some(&Path::from(layout::BACKUPS)));
-        let mut newest = None;
+        let mut backups = Vec::new();
         while let Some(object) = listed.try_next().await? {
             if object.location.filename() != Some(layout::MANIFEST) || object.size > BYTES_MAX {
                 continue;
@@ -175,12 +198,14 @@ impl ChunkStore {
             let text = self.store.get(&object.location).await?.bytes().await?;
             // [`crate::catalogue::list`] reports unreadable manifests.
             let Ok(manifest) = Manifest::from_json(&text) else { continue };
-            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref()) && manifest.revision <= max_revision
+            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref())
+                && period.contains(manifest.started.as_millisecond())
             {
-                newest = newest.max(Some((manifest.revision, object.location)));
+                backups.push((manifest.revision, object.location));
             }
         }
-        Ok(newest)
+        backups.sort_unstable();
+        Ok(backups)
     }
 
     pub fn encode(&self, chunk: &Chunk) -> Result<(ChunkName, Bytes), ChunkStoreError> {
@@ -207,7 +232,7 @@ impl ChunkStore {
     }
 
     pub async fn write(&self, name: &ChunkName, bytes: Bytes) -> Result<(), ChunkStoreError> {
-        let path = Path::from(format!("{}/{name}", self.prefix()));
+        let path = self.path(name);
         match store::put_once(&*self.store, &path, &bytes).await {
             Err(object_store::Error::AlreadyExists { .. }) => Err(ChunkStoreError::ChecksumMismatch(*name)),
             result => Ok(result?),
@@ -215,7 +240,7 @@ impl ChunkStore {
     }
 
     pub async fn read(&self, name: &ChunkName) -> Result<Chunk, ChunkStoreError> {
-        let path = Path::from(format!("{}/{name}", self.prefix()));
+        let path = self.path(name);
         let found = self.store.get(&path).await?;
         if found.meta.size > CHUNK_BYTES_MAX {
             return Err(ChunkStoreError::ChecksumMismatch(*name));
@@ -227,9 +252,11 @@ impl ChunkStore {
         Chunk::parse(self.unseal(name, &bytes)?).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
     }
 
-    /// Returns the names of the access states, oldest first.
+    /// Returns the names of the access states of this [`Self::period`], oldest first.
     pub async fn access_names(&self) -> Result<Vec<AccessName>, ChunkStoreError> {
-        access_names(&*self.store, &self.prefix()).await
+        let (mut names, period) = (access_names(&*self.store, &self.prefix()).await?, self.period().await?);
+        names.retain(|name| period.contains(name.unix_ms));
+        Ok(names)
     }
 
     pub async fn write_access(

@@ -11,7 +11,8 @@ use quorate_format::revision::RevisionKey;
 use quorate_proto::mvccpb::KeyValue;
 
 use super::{
-    ChunkChain, ChunkError, ChunkName, ChunkRelevance, ChunkStore, ChunkStoreError, RecoveryTarget, Row, Watermark,
+    ChunkChain, ChunkError, ChunkName, ChunkRelevance, ChunkStore, ChunkStoreError, RecoveryTarget, Rollback, Row,
+    Watermark,
 };
 use crate::manifest::Manifest;
 
@@ -33,8 +34,6 @@ pub struct History {
     pub has_more: bool,
     /// The first and last revision of each searched range that wasn't recorded.
     pub gaps: Vec<(i64, i64)>,
-    /// The last revision of the change log. `None` if nothing is recorded.
-    pub recorded_to: Option<i64>,
 }
 
 /// What one revision did to the prefix.
@@ -50,28 +49,34 @@ pub struct RevisionSummary {
 }
 
 impl Query {
-    /// Searches from each backup to the next, newest first, so that a recent mistake is found without reading the whole
-    /// change log. `backups` must be in that order.
-    pub async fn run(&self, chunk_store: &ChunkStore, backups: &[&Manifest]) -> Result<History, ChunkStoreError> {
+    /// Searches from each backup or rollback to the next, newest first, so that a recent mistake is found without
+    /// reading the whole change log. `backups` must be in that order, and `recorded_to` is the last revision.
+    pub async fn run(
+        &self,
+        chunk_store: &ChunkStore,
+        backups: &[&Manifest],
+        recorded_to: i64,
+    ) -> Result<History, ChunkStoreError> {
         let (mut names, mut history) = (Vec::new(), History::default());
-        let list = chunk_store.for_each(|name, _| {
-            history.recorded_to = history.recorded_to.max(Some(name.last_complete()));
-            // The heartbeats of an idle cluster have no rows.
-            if name.last > name.after {
-                names.push(name);
-            }
-        });
-        list.await?;
+        // The heartbeats of an idle cluster have no rows.
+        chunk_store.for_each(|name, _| names.extend((name.last > name.after).then_some(name))).await?;
         names.sort_unstable();
-        let mut last = history.recorded_to.unwrap_or(0);
-        for backup in backups {
-            if backup.revision < last && backup.started <= self.until {
-                let mut older = self.search(chunk_store, &names, (backup.revision, last), &mut history.gaps).await?;
+        let mut starts: Vec<_> = backups.iter().map(|one| (one.started, one.taken, one.revision)).collect();
+        for Rollback { time, revision, .. } in chunk_store.rollbacks().await? {
+            let at = starts.iter().position(|(started, ..)| *started < time);
+            // Without an earlier backup, retention may have deleted the chunks.
+            at.into_iter().for_each(|at| starts.insert(at, (time, time, revision)));
+        }
+        let mut last = recorded_to;
+        for (started, taken, revision) in starts {
+            if revision < last && started <= self.until {
+                let chunk_store = &chunk_store.clone().at(started);
+                let mut older = self.search(chunk_store, &names, (revision, last), &mut history.gaps).await?;
                 older.append(&mut history.revisions);
                 history.revisions = older;
             }
-            last = last.min(backup.revision);
-            if history.revisions.len() > self.limit || backup.taken < self.since {
+            last = last.min(revision);
+            if history.revisions.len() > self.limit || taken < self.since {
                 break;
             }
         }
@@ -95,7 +100,11 @@ impl Query {
         let (mut chain, mut found) = (chain_after(after), VecDeque::new());
         let needed = names.iter().copied().filter(|name| target.may_need(name, after));
         let mut chunks = pin!(chunk_store.clone().read_all(needed.collect()));
+        let period = chunk_store.period().await?;
         while let Some((name, mut chunk)) = chunks.try_next().await? {
+            if !period.has_chunk(&chunk) {
+                continue;
+            }
             if chain.relevance(&name) == ChunkRelevance::AfterGap {
                 gaps.push((chain.reached().revision + 1, name.after));
                 chain = chain_after(name.after);

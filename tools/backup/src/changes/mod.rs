@@ -6,6 +6,7 @@
 //! - [`AccessState`] holds the users, roles and policy after a change, which chunks don't have.
 //! - [`ChunkStore`] reads and writes both.
 //! - [`ChunkChain`] selects the rows to replay.
+//! - [`Rollback`] separates two histories of one cluster.
 //! - [`Query`] finds the revisions that changed a prefix.
 //! - [`Survey`] tells how far each cluster's change log reaches.
 
@@ -16,6 +17,7 @@ mod chunk_builder;
 mod chunk_store;
 mod history;
 mod name;
+mod rollback;
 mod survey;
 
 pub use access::{ACCESS_FORMAT, AccessCheck, AccessName, AccessState, AuthRow, fingerprint};
@@ -25,4 +27,5 @@ pub use chunk_builder::{ChunkBuilder, WatchError, WatchStart};
 pub use chunk_store::{ChunkStore, ChunkStoreError, access_names, access_path};
 pub use history::{History, Query, RevisionSummary};
 pub use name::ChunkName;
+pub use rollback::{Period, Rollback};
 pub use survey::{HistoryId, Log, StoredChunk, Survey};

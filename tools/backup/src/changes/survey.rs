@@ -74,7 +74,8 @@ impl Survey {
         let parts: Vec<&str> = object.location.as_ref().split('/').collect();
         match parts[..] {
             // Some tools create an empty object for each directory.
-            [_] | [_, _] | [_, _, layout::SINCE | layout::ACCESS] => {}
+            [_] | [_, _] | [_, _, layout::SINCE | layout::ACCESS | layout::ROLLBACKS] => {}
+            [_, _, layout::ROLLBACKS, _] => {}
             [_, history, layout::ACCESS, _] => *self.access.entry(HistoryId::from_directory(history)).or_default() += 1,
             [_, history, layout::SINCE, unix_ms] => {
                 if let Some(time) = unix_ms.parse().ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::flags::{self, StoreAccess};
 use super::listing::{Listing, escape, shell_word};
-use crate::changes::{ChunkStore, History, Query, RevisionSummary};
+use crate::changes::{History, HistoryId, Period, Query, RevisionSummary};
 use crate::manifest::Manifest;
 use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, TargetTime};
@@ -69,14 +69,16 @@ impl Changes {
         let listed = catalogue::list(&*store, Some(&chosen.cluster_id)).await?;
         let backups = listed.entries.iter().map(|entry| &entry.manifest);
         let backups: Vec<_> = backups.filter(|backup| backup.history() == chosen.history()).collect();
-        let history = query.run(&ChunkStore::for_backup(&chosen, store, keys), &backups).await;
-        let History { revisions, has_more, gaps, recorded_to } = history.map_err(restore::Error::from)?;
-        let recorded_to = recorded_to.ok_or_else(|| Failure {
+        let chunk_store = HistoryId::of(&chosen).chunk_store(&store, &keys);
+        let recorded_to = chunk_store.log().await?.map(|log| log.revision()).ok_or_else(|| Failure {
             error: Reason::ChangesMissing,
             message: "this store has no recorded changes of the cluster: `quorate-backup record` records them, and \
                       `quorate-backup undo` also works with a backup alone"
                 .to_owned(),
         })?;
+        let history = query.run(&chunk_store, &backups, recorded_to).await;
+        let History { revisions, has_more, gaps } = history.map_err(restore::Error::from)?;
+        let rollbacks = chunk_store.rollbacks().await?;
 
         let listing = self.listing;
         listing.note(line(["TIME", "REVISION", "CREATED", "UPDATED", "DELETED", "KEYS"]));
@@ -88,11 +90,12 @@ impl Changes {
         if has_more {
             listing.note("There are older changes: raise --limit, or use --until or --deletes.");
         }
-        // An undo replays all changes since a backup, so it can't reach a revision after a gap.
+        // An undo replays all changes since a backup, so it can't reach a revision after a gap or a rollback.
         let undoable = revisions.iter().filter_map(|summary| {
             let backup = backups.iter().find(|backup| backup.revision < summary.revision)?;
             let is_after_gap = gaps.iter().any(|(first, last)| *last > backup.revision && *first < summary.revision);
-            (!is_after_gap).then_some((summary, *backup))
+            let is_same_history = Period::around(backup.started, &rollbacks).contains(summary.time.as_millisecond());
+            (!is_after_gap && is_same_history).then_some((summary, *backup))
         });
         if let Some((largest, backup)) = undoable.max_by_key(|(summary, _)| (summary.deleted, summary.updated)) {
             self.show_undo(&query.prefix, largest.revision, backup);

@@ -59,7 +59,9 @@ async fn recorded(
 ) -> Result<BTreeMap<HistoryId, (Timestamp, i64)>, Failure> {
     let mut ends = BTreeMap::new();
     for (history, log) in Survey::list(&**store, None).await?.logs {
-        let (_, time) = log.last.times(&history.chunk_store(store, keys)).await?;
+        let chunk_store = history.chunk_store(store, keys);
+        let Some(log) = chunk_store.without_abandoned(Some(log)).await? else { continue };
+        let (_, time) = log.last.times(&chunk_store).await?;
         ends.insert(history, (time, log.revision()));
     }
     Ok(ends)

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::flags::StoreAccess;
 use crate::catalogue;
-use crate::changes::{ChunkStore, ChunkStoreError, HistoryId, Survey};
+use crate::changes::{ChunkStore, ChunkStoreError};
 use crate::manifest::Manifest;
 use crate::restore::access::{Access, Recording};
 use crate::restore::{
@@ -53,6 +53,10 @@ pub struct Restore {
     #[arg(long, requires = "bump_revision", conflicts_with = "snapshot")]
     pub bump_above_store: bool,
 
+    /// Bump from this revision, if it is higher than the restored data's
+    #[arg(long, value_name = "REVISION", requires = "bump_revision")]
+    pub bump_above: Option<i64>,
+
     /// Mark all revisions as compacted, which forces watchers to resync after the restore
     #[arg(long, requires = "bump_revision")]
     pub mark_compacted: bool,
@@ -89,8 +93,16 @@ pub struct RestoreReport {
 
 impl Restore {
     pub fn source(&self, redacted_url: &str) -> DataSource {
-        let Self { choice, snapshot, bump_revision, member: _, mark_compacted: _, allow_empty: _, bump_above_store: _ } =
-            self.clone();
+        let Self {
+            choice,
+            snapshot,
+            bump_revision,
+            member: _,
+            mark_compacted: _,
+            allow_empty: _,
+            bump_above_store: _,
+            bump_above: _,
+        } = self.clone();
         let StateSelector { backup: BackupSelector { id, cluster_id, at, at_revision }, latest } = choice;
         // A query may contain a token.
         let url = redacted_url.split('?').next().unwrap_or_default().trim_end_matches('/').to_owned();
@@ -145,13 +157,14 @@ impl Restore {
         fetch(&path).await?;
         let snapshot = Reader::open(&path)?;
         let base = ReplayBase::from_snapshot(&snapshot)?;
-        let Access { buckets, warning } = self.access(state, store, &chunk_store, &snapshot).await?;
+        let Access { buckets, warning } = self.access(state, &chunk_store, &snapshot).await?;
         prepared.replaced = buckets;
         let names = objects.into_iter().map(|(name, _)| name).collect();
         let cluster_id = chunk_store.cluster_id();
         let replay = target.map(|target| Replay::start(chunk_store, names, cluster_id, &base, target));
+        let bump = self.bump(manifest.revision, self.highest_in_store(store, manifest).await);
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached } =
-            prepared.restore(snapshot, self.bump(store, manifest).await, None, replay).await?;
+            prepared.restore(snapshot, bump, None, replay).await?;
         let received = reached.and_then(|reached| reached.time());
         let warnings: Vec<&str> = warning.as_deref().into_iter().chain(state.backup.warning.as_deref()).collect();
         Ok(Some(RestoreReport {
@@ -169,43 +182,46 @@ impl Restore {
         }))
     }
 
-    /// Returns the number of revisions to add. An earlier restore may have bumped the revision that clients know.
-    async fn bump(&self, store: &dyn ObjectStore, backup: &Manifest) -> Option<u64> {
+    /// Returns the number of revisions to add to `revision`. An earlier restore may have bumped the one that clients
+    /// know, to at most `in_store` or `--bump-above`.
+    fn bump(&self, revision: i64, in_store: Option<i64>) -> Option<u64> {
+        let lead = in_store.max(self.bump_above).and_then(|known| u64::try_from(known.saturating_sub(revision)).ok());
+        Some(self.bump_revision?.saturating_add(lead.unwrap_or(0)))
+    }
+
+    /// Returns the highest revision in the backups of other clusters, for `--bump-above-store`.
+    async fn highest_in_store(&self, store: &dyn ObjectStore, backup: &Manifest) -> Option<i64> {
         if !self.bump_above_store {
-            return self.bump_revision;
+            return None;
         }
         // The credentials may permit no listing.
         let listed = catalogue::list(store, None).await.inspect_err(|error| {
             tracing::warn!(error = error as &dyn std::error::Error, "can't list the other clusters' revisions");
         });
         let all = listed.iter().flat_map(|listed| &listed.entries).map(|entry| &entry.manifest);
-        let highest = all.filter(|other| other.history() != backup.history()).map(|other| other.revision).max();
-        let lead = highest.and_then(|highest| u64::try_from(highest - backup.revision).ok());
-        Some(self.bump_revision?.saturating_add(lead.unwrap_or(0)))
+        all.filter(|other| other.history() != backup.history()).map(|other| other.revision).max()
     }
 
     /// Returns the recorded users, roles and policy, and a warning about whatever the restore leaves out.
     async fn access(
         &self,
         state: &SelectedState,
-        store: &dyn ObjectStore,
         chunk_store: &ChunkStore,
         snapshot: &Reader,
     ) -> Result<Access, Error> {
         let (backup, is_latest) = (&state.backup.manifest, self.choice.latest);
-        let history = HistoryId::of(backup);
         match state.target {
             Some(target) => {
                 let log = match is_latest {
                     true => state.log,
-                    false => Survey::list(store, Some(&history)).await?.logs.remove(&history),
+                    false => chunk_store.log().await?,
                 };
                 Recording { chunk_store, backup, log, target, is_latest }.access(snapshot).await
             }
             None if is_latest => Ok(Access::default()),
             // The backup alone must be restorable, whatever the state of the change log.
             None => {
-                let warning = omitted_changes(store, chunk_store, backup).await.unwrap_or_else(|error| {
+                let warning = omitted_changes(chunk_store, backup).await.unwrap_or_else(|error| {
                     tracing::warn!(error = &error as &dyn std::error::Error, "can't list the recorded changes");
                     Some("the store may have recorded changes after this backup, but they can't be listed".to_owned())
                 });
@@ -228,8 +244,9 @@ impl Restore {
         let path = prepared.spool.join(SNAPSHOT_FILE);
         snapshot::download(store, name, &path).await?;
         let snapshot = Reader::open(&path)?;
+        let bump = self.bump(ReplayBase::from_snapshot(&snapshot)?.revision, None);
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
-            prepared.restore(snapshot, self.bump_revision, None, None).await?;
+            prepared.restore(snapshot, bump, None, None).await?;
         Ok(Some(RestoreReport {
             id: name.to_owned(),
             cluster_id: None,
@@ -247,14 +264,8 @@ impl Restore {
 }
 
 /// Returns a warning if the store has recorded changes after the backup.
-async fn omitted_changes(
-    store: &dyn ObjectStore,
-    chunk_store: &ChunkStore,
-    backup: &Manifest,
-) -> Result<Option<String>, ChunkStoreError> {
-    let history = HistoryId::of(backup);
-    let log = Survey::list(store, Some(&history)).await?.logs.remove(&history);
-    let Some(log) = log.filter(|log| log.revision() > backup.revision) else {
+async fn omitted_changes(chunk_store: &ChunkStore, backup: &Manifest) -> Result<Option<String>, ChunkStoreError> {
+    let Some(log) = chunk_store.log().await?.filter(|log| log.revision() > backup.revision) else {
         // The first state only shows when the recorder started.
         let names = chunk_store.access_names().await?;
         let has_changed = matches!(names[..], [.., _, last] if last.unix_ms > backup.taken.as_millisecond());

@@ -51,6 +51,8 @@ pub(super) struct AccessRecorder {
     members: ClusterAccess,
     /// The endpoint of the current watch, until its version has been checked.
     unchecked: Option<String>,
+    /// After each, the cluster reuses auth revisions for other users.
+    rollbacks: usize,
 }
 
 /// The first sight of an access state.
@@ -60,20 +62,36 @@ struct Observed {
     auth: AuthState,
     policy: Option<Bytes>,
     previous: Option<AccessCheck>,
+    rollbacks: usize,
 }
 
 impl AccessRecorder {
     pub(super) fn start(settings: Settings, spool: PathBuf, chunk_store: ChunkStore, monitor: RecorderMonitor) -> Self {
         let (changes, receiver) = watch::channel(None);
         let (now, members) = (Instant::now(), settings.members.clone());
-        let writer = Writer { settings, spool, chunk_store, auth: None, endpoint_index: 0, next_snapshot: now };
+        let writer =
+            Writer { settings, spool, chunk_store, auth: None, rollbacks: 0, endpoint_index: 0, next_snapshot: now };
         let writer = tokio::spawn(writer.run(receiver, monitor.clone()));
-        Self { last: None, changes, writer, monitor, backoff: BACKOFF, next_poll: now, members, unchecked: None }
+        Self {
+            last: None,
+            changes,
+            writer,
+            monitor,
+            backoff: BACKOFF,
+            next_poll: now,
+            members,
+            unchecked: None,
+            rollbacks: 0,
+        }
     }
 
     /// Must be called before the first poll of each connection.
     pub(super) fn on_connected(&mut self, endpoint: &str) {
         self.unchecked = Some(endpoint.to_owned());
+    }
+
+    pub(super) fn on_rollback(&mut self) {
+        (self.last, self.rollbacks) = (None, self.rollbacks + 1);
     }
 
     /// Checks the access state, and has it stored if it is new. A failure doesn't interrupt the recording of keys.
@@ -87,8 +105,10 @@ impl AccessRecorder {
                 self.backoff.reset();
                 self.monitor.set_access_error(AccessStep::Poll, None);
                 let (check, previous) = (observed.check, self.last.replace(observed.check));
-                if self.changes.borrow().as_ref().is_none_or(|sent| sent.check.fingerprint != check.fingerprint) {
-                    self.changes.send_replace(Some(Observed { previous, ..observed }));
+                let is_same =
+                    |sent: &Observed| (sent.rollbacks, sent.check.fingerprint) == (self.rollbacks, check.fingerprint);
+                if !self.changes.borrow().as_ref().is_some_and(is_same) {
+                    self.changes.send_replace(Some(Observed { previous, rollbacks: self.rollbacks, ..observed }));
                 }
             }
             Err(error) => {
@@ -148,7 +168,7 @@ async fn observe(session: &Session) -> Result<Observed, Error> {
     let policy = read_policy(session).await?;
     let revision = status.header.unwrap_or_default().revision;
     let check = AccessCheck { fingerprint: fingerprint(auth, policy.as_deref()), revision, unix_ms };
-    Ok(Observed { check, auth, policy, previous: None })
+    Ok(Observed { check, auth, policy, previous: None, rollbacks: 0 })
 }
 
 /// Returns `None` for etcd and for releases without the Policy service.
@@ -181,6 +201,8 @@ struct Writer {
     chunk_store: ChunkStore,
     /// From the last snapshot, so that a change of the policy needs no other.
     auth: Option<(AuthState, Vec<AuthRow>)>,
+    /// The number of rollbacks before that snapshot.
+    rollbacks: usize,
     endpoint_index: usize,
     next_snapshot: Instant,
 }
@@ -213,7 +235,10 @@ impl Writer {
     /// Returns false if the snapshot already has a later state.
     async fn store(&mut self, changes: &mut watch::Receiver<Option<Observed>>) -> Result<bool, Error> {
         let observed = changes.borrow_and_update().clone();
-        let Some(Observed { check, auth, policy, previous }) = observed else { return Ok(true) };
+        let Some(Observed { check, auth, policy, previous, rollbacks }) = observed else { return Ok(true) };
+        if std::mem::replace(&mut self.rollbacks, rollbacks) != rollbacks {
+            self.auth = None;
+        }
         if self.chunk_store.access_names().await?.last().is_some_and(|last| last.fingerprint == check.fingerprint) {
             return Ok(true);
         }

@@ -1,28 +1,122 @@
-//! Checks that the store has a backup for the recorded changes to continue. A user or a lifecycle rule may delete it.
+//! Checks that the store has a backup, and all recorded changes after it. A user or a lifecycle rule may delete them.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use object_store::path::Path;
+use tokio::time::{Instant, timeout};
 
-use super::status::RecorderMonitor;
-use crate::changes::ChunkStore;
+use super::status::{Gap, RecorderMonitor};
+use crate::changes::{ChunkName, ChunkStore, ChunkStoreError};
+use crate::monitor::Monitor;
 
 const INTERVAL: Duration = Duration::from_secs(60);
+/// A listing takes a request for each thousand chunks.
+const LISTING_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Reads the manifests again only if the known one is gone. The uploads report a store that fails.
+const NO_BACKUP: &str = "there is no backup yet, and without one the recorded changes can't be restored";
+const NO_CHANGES: &str = "the store lacks changes after the newest backup";
+const NO_NEW_BACKUP: &str =
+    "the cluster has gone back to an earlier revision, and its changes can't be restored without a new backup";
+
+/// The oldest objects that a restore needed at the last listing. Expiry takes those first.
+struct Base {
+    listed: Instant,
+    revision: i64,
+    manifest: Path,
+    /// `None` if nothing was recorded after the backup.
+    first_chunk: Option<Path>,
+}
+
+/// The uploads report a store that fails.
 pub(super) async fn check_forever(chunk_store: ChunkStore, monitor: RecorderMonitor) -> Infallible {
-    let mut known = None;
+    let mut base: Option<Base> = None;
     loop {
-        let (started, is_gone) = match &known {
-            Some(manifest) => (Timestamp::now(), chunk_store.is_missing(manifest).await),
-            None => (Timestamp::now(), true),
-        };
-        if is_gone && let Ok(found) = chunk_store.newest_backup(i64::MAX).await {
-            monitor.on_backup_search(found.as_ref().map(|(revision, _)| *revision), started);
-            known = found.map(|(_, manifest)| manifest);
+        if let Some(known) = &base
+            && known.is_outdated(&chunk_store, &monitor).await
+        {
+            base = None;
         }
-        tokio::time::sleep(INTERVAL).await;
+        if base.is_none() {
+            base = check(&chunk_store, &monitor).await.ok().flatten();
+        }
+        if timeout(INTERVAL, monitor.resumed()).await.is_ok() {
+            base = None;
+        }
+    }
+}
+
+impl Base {
+    async fn is_outdated(&self, chunk_store: &ChunkStore, monitor: &RecorderMonitor) -> bool {
+        self.listed.elapsed() >= LISTING_INTERVAL
+            || chunk_store.is_missing(&self.manifest).await
+            || match &self.first_chunk {
+                Some(chunk) => chunk_store.is_missing(chunk).await,
+                None => recorded_revision(monitor) > self.revision,
+            }
+    }
+}
+
+fn recorded_revision(monitor: &RecorderMonitor) -> i64 {
+    monitor.status().recorded_to.map_or(0, |recorded| recorded.revision)
+}
+
+async fn check(chunk_store: &ChunkStore, monitor: &RecorderMonitor) -> Result<Option<Base>, ChunkStoreError> {
+    let (started, recorded) = (Timestamp::now(), recorded_revision(monitor));
+    let Some((revision, manifest)) = chunk_store.current_backups().await?.pop() else {
+        let why = if chunk_store.period().await?.since.is_some() { NO_NEW_BACKUP } else { NO_BACKUP };
+        monitor.on_backup_search(Some((started, why)));
+        return Ok(None);
+    };
+    let (mut ranges, mut first) = (Ranges::default(), None::<ChunkName>);
+    if recorded > revision {
+        let listing = chunk_store.for_each_current(|name| {
+            if name.last_complete() > revision.max(name.after) {
+                ranges.add(name.after, name.last_complete());
+                first = Some(first.map_or(name, |first| first.min(name)));
+            }
+        });
+        listing.await?;
+    }
+    let resumed_at = ranges.start_of(recorded);
+    // A later backup's retention may have deleted the chunks during the listing.
+    if revision < resumed_at && chunk_store.current_backups().await?.pop().is_none_or(|newest| newest.0 < resumed_at) {
+        monitor.on_missing_changes(Gap { after: ranges.end_of(revision), resumed_at, why: NO_CHANGES.to_owned() });
+        // The operator takes a gap for covered if its last backup is later, but that backup may be gone.
+        monitor.on_backup_search(Some((started, NO_CHANGES)));
+        return Ok(None);
+    }
+    monitor.on_backup_search(None);
+    let first_chunk = first.map(|name| chunk_store.path(&name));
+    Ok(Some(Base { listed: Instant::now(), revision, manifest, first_chunk }))
+}
+
+/// Disjoint ranges of recorded revisions, as `after` and `last`. Adjacent ones are merged, so they are few.
+#[derive(Default)]
+struct Ranges(BTreeMap<i64, i64>);
+
+impl Ranges {
+    fn add(&mut self, mut after: i64, mut last: i64) {
+        while let Some((&start, &end)) = self.0.range(..=last).next_back().filter(|(_, end)| **end >= after) {
+            self.0.remove(&start);
+            (after, last) = (after.min(start), last.max(end));
+        }
+        self.0.insert(after, last);
+    }
+
+    fn around(&self, revision: i64) -> (i64, i64) {
+        let range = self.0.range(..=revision).next_back().filter(|(_, last)| **last >= revision);
+        range.map_or((revision, revision), |(after, last)| (*after, *last))
+    }
+
+    fn start_of(&self, revision: i64) -> i64 {
+        self.around(revision).0
+    }
+
+    fn end_of(&self, revision: i64) -> i64 {
+        self.around(revision).1
     }
 }
 
@@ -30,45 +124,105 @@ pub(super) async fn check_forever(chunk_store: ChunkStore, monitor: RecorderMoni
 mod tests {
     use std::sync::Arc;
 
+    use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
 
     use super::*;
     use crate::catalogue;
-    use crate::monitor::Monitor;
+    use crate::record::status::RecordedTo;
+
+    struct Checked {
+        store: Arc<InMemory>,
+        chunk_store: ChunkStore,
+        monitor: RecorderMonitor,
+    }
+
+    impl Checked {
+        fn start() -> Self {
+            let (store, monitor) = (Arc::new(InMemory::new()), RecorderMonitor::default());
+            let chunk_store = ChunkStore::new(store.clone(), 0xc1);
+            tokio::spawn(check_forever(chunk_store.clone(), monitor.clone()));
+            Self { store, chunk_store, monitor }
+        }
+
+        async fn record(&self, after: i64, last: i64) -> Path {
+            let name = ChunkName { after, first_sub: 0, last, unfinished: false, sha256: [0; 8] };
+            self.chunk_store.write(&name, "".into()).await.unwrap();
+            self.monitor.on_uploaded(RecordedTo { revision: last, time: None }, 0);
+            self.chunk_store.path(&name)
+        }
+
+        async fn gap_after(&self, time: Duration) -> Option<(i64, i64)> {
+            tokio::time::sleep(time + INTERVAL).await;
+            self.monitor.status().gap.map(|gap| (gap.after, gap.resumed_at))
+        }
+
+        async fn lacks_backup(&self) -> bool {
+            tokio::time::sleep(INTERVAL * 2).await;
+            let status = self.monitor.status();
+            assert_eq!(status.trouble.is_some(), status.no_backup_at.is_some());
+            status.no_backup_at.is_some()
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn deletion_of_the_last_backup_is_reported() {
-        let (store, monitor) = (Arc::new(InMemory::new()), RecorderMonitor::default());
-        tokio::spawn(check_forever(ChunkStore::new(store.clone(), 0xc1), monitor.clone()));
-        let lacks_backup = async || {
-            tokio::time::sleep(INTERVAL * 2).await;
-            assert_eq!(monitor.status().trouble.is_some(), monitor.status().no_backup_at.is_some());
-            monitor.status().no_backup_at.is_some()
-        };
-        catalogue::tests::add(&store, "c2", 3, 10).await;
-        assert!(lacks_backup().await);
-        let older = catalogue::tests::add(&store, "c1", 2, 10).await;
-        let newer = catalogue::tests::add(&store, "c1", 1, 20).await;
+        let checked = Checked::start();
+        catalogue::tests::add(&checked.store, "c2", 3, 10).await;
+        assert!(checked.lacks_backup().await);
+        let older = catalogue::tests::add(&checked.store, "c1", 2, 10).await;
+        let newer = catalogue::tests::add(&checked.store, "c1", 1, 20).await;
         for backup in [newer, older] {
-            assert!(!lacks_backup().await);
-            catalogue::delete(&*store, &backup.id).await.unwrap();
+            assert!(!checked.lacks_backup().await);
+            catalogue::delete(&*checked.store, &backup.id).await.unwrap();
         }
-        assert!(lacks_backup().await);
+        assert!(checked.lacks_backup().await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn backup_that_was_uploading_when_the_log_began_is_followed_by_a_gap() {
         for (revision, expected) in [(31, Some((31, 32))), (32, None)] {
-            let (store, monitor) = (Arc::new(InMemory::new()), RecorderMonitor::default());
-            tokio::spawn(check_forever(ChunkStore::new(store.clone(), 0xc1), monitor.clone()));
-            monitor.on_log_start(32, None);
-            tokio::time::sleep(INTERVAL * 2).await;
-            catalogue::tests::add(&store, "c1", 0, revision).await;
-            tokio::time::sleep(INTERVAL * 2).await;
-            let restarted = RecorderMonitor::default();
-            restarted.on_log_start(32, Some(revision));
-            let gaps = [monitor, restarted].map(|one| one.status().gap.map(|gap| (gap.after, gap.resumed_at)));
-            assert_eq!(gaps, [expected; 2]);
+            let checked = Checked::start();
+            checked.monitor.on_resumed(32, RecordedTo { revision: 32, time: None });
+            assert_eq!(checked.gap_after(INTERVAL).await, None);
+            catalogue::tests::add(&checked.store, "c1", 0, revision).await;
+            assert_eq!(checked.gap_after(INTERVAL).await, expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deleted_chunk_is_a_gap_if_the_newest_backup_needs_it() {
+        for (deleted, delay, expected) in
+            [(0, LISTING_INTERVAL, None), (1, INTERVAL, Some((10, 12))), (2, LISTING_INTERVAL, Some((12, 15)))]
+        {
+            let (checked, mut chunks) = (Checked::start(), Vec::new());
+            catalogue::tests::add(&checked.store, "c1", 0, 10).await;
+            for (after, last) in [(5, 8), (8, 12), (12, 15), (15, 17), (16, 20)] {
+                chunks.push(checked.record(after, last).await);
+            }
+            assert_eq!(checked.gap_after(INTERVAL).await, None);
+            checked.store.delete(&chunks[deleted]).await.unwrap();
+            assert_eq!(checked.gap_after(delay).await, expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn gap_of_an_earlier_recorder_is_reported_again() {
+        let checked = Checked::start();
+        catalogue::tests::add(&checked.store, "c1", 0, 10).await;
+        checked.record(10, 12).await;
+        checked.record(15, 20).await;
+        assert_eq!(checked.gap_after(INTERVAL).await, Some((12, 15)));
+        assert!(checked.lacks_backup().await);
+        catalogue::tests::add(&checked.store, "c1", 0, 15).await;
+        assert!(!checked.lacks_backup().await);
+    }
+
+    #[test]
+    fn ranges_merge_in_any_order() {
+        let mut ranges = Ranges::default();
+        [(7, 9), (1, 3), (12, 13), (4, 5), (3, 8)].into_iter().for_each(|(after, last)| ranges.add(after, last));
+        assert_eq!(ranges.0, [(1, 9), (12, 13)].into());
+        assert_eq!([9, 10, 13].map(|revision| ranges.start_of(revision)), [1, 10, 12]);
     }
 }

@@ -14,7 +14,7 @@ use super::BACKOFF;
 use super::Error;
 use super::access::AccessRecorder;
 use super::base_backup;
-use super::resume::{self, ResumePoint, StoreScan};
+use super::resume::{self, StoreScan};
 use super::status::{Component, Gap, RecordedTo, RecorderMonitor};
 use super::upload_queue::{BYTES_MAX, PendingChunk, SHUTDOWN_TIMEOUT, UploadQueue};
 use super::watch::{Member, Watch};
@@ -27,6 +27,8 @@ const IDLE_PERIOD: Duration = Duration::from_secs(60);
 const IDLE_INTERVALS: u32 = 10;
 /// How long to flush buffered changes before reconnecting.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// S3 keeps the times of objects in seconds. A rollback must be stored later than the abandoned chunks.
+const STORE_TIME_RESOLUTION: Duration = Duration::from_secs(1);
 /// Timeout for a watch that sends nothing, although the recorder regularly requests progress notifications. It is long
 /// because etcd can take a minute to fragment a very large revision, and sends nothing meanwhile. Keepalive pings
 /// detect a dead connection sooner.
@@ -54,6 +56,8 @@ pub struct Recorder {
     access: Option<AccessRecorder>,
     /// The fingerprint of the access state in the last chunk.
     cut_fingerprint: Option<u64>,
+    /// Whether the cluster went back to an earlier revision, and the store doesn't say so yet.
+    is_rolled_back: bool,
     /// Round-robin index of the next endpoint to try.
     endpoint_index: usize,
     /// When the last chunk was cut. The first chunk is written even without changes, to show that a recorder is
@@ -80,6 +84,7 @@ impl Recorder {
             monitor,
             stop,
             builder: None,
+            is_rolled_back: false,
             endpoint_index: 0,
             last_cut: None,
         }
@@ -209,41 +214,62 @@ impl Recorder {
             .get(self.endpoint_index % members.endpoints.len().max(1))
             .ok_or(Error::StreamClosed)?
             .clone();
-        let member = Member::connect(members, &endpoint).await?;
+        let mut member = Member::connect(members, &endpoint).await?;
         if member.cluster_id != *cluster_id {
             return Err(Error::WrongCluster { wanted: *cluster_id, found: member.cluster_id });
+        }
+        let backup = self.newest_backup().await?;
+        if self.builder.is_none() {
+            self.builder = Some(self.resume_from_store(backup, member.revision).await?);
+        }
+        // A backup or another recorder may have stored later revisions meanwhile.
+        member.update_revision().await?;
+        let (now, backup) = (member.revision, backup.filter(|_| !self.is_rolled_back));
+        let checked = self.builder.as_ref().map_or(Ok(()), |builder| builder.check_no_rollback(backup, now));
+        if let Err(error) = checked {
+            self.handle_gap(&error, now);
+            return Err(error.into());
+        }
+        let revision = self.builder.as_mut().map_or(now, ChunkBuilder::resume);
+        if self.is_rolled_back {
+            self.mark_rollback(revision).await?;
         }
         if let Some(access) = &mut self.access {
             access.on_connected(&endpoint);
         }
-        if self.builder.is_none() {
-            self.builder = Some(self.resume_from_store(member.revision).await?);
-        }
-        let checked = self.builder.as_ref().map_or(Ok(()), |builder| builder.check_no_rollback(member.revision));
-        if let Err(error) = checked {
-            self.handle_gap(&error, member.revision);
-            return Err(error.into());
-        }
-        let revision = self.builder.as_mut().map_or(member.revision, ChunkBuilder::resume);
         tracing::info!(endpoint, revision, "watching");
         member.watch(revision).await
     }
 
-    /// Finds the end of the change log in the store. `now` is the cluster's revision.
-    async fn resume_from_store(&mut self, now: i64) -> Result<ChunkBuilder, Error> {
-        let mut found = StoreScan::new(now);
-        self.chunk_store.for_each(|name, _| found.add(name)).await?;
-        found.backup = self.chunk_store.newest_backup(now).await?.map(|(revision, _)| revision);
-        let ResumePoint { revision, chunk: name, rolled_back_from, log_start } = found.resume_point();
-        self.monitor.on_log_start(log_start, found.backup);
-        if let Some(recorded) = rolled_back_from {
-            tracing::warn!(
-                recorded,
-                now,
-                "the cluster has gone back to an earlier revision than the last recorded one"
-            );
-        }
-        let chunk = match name {
+    /// Returns the highest revision in a backup. A recorder that has started goes on while the store is down.
+    async fn newest_backup(&self) -> Result<Option<i64>, Error> {
+        let listing = self.chunk_store.current_backups();
+        let mut backups = match self.builder {
+            None => listing.await?,
+            Some(_) => tokio::time::timeout(FLUSH_TIMEOUT, listing).await.ok().and_then(Result::ok).unwrap_or_default(),
+        };
+        Ok(backups.pop().map(|(revision, _)| revision))
+    }
+
+    /// Stores that a new history continues after `revision`.
+    async fn mark_rollback(&mut self, revision: i64) -> Result<(), Error> {
+        let time = Timestamp::now();
+        self.flush(FLUSH_TIMEOUT).await?;
+        tokio::time::sleep(STORE_TIME_RESOLUTION).await;
+        self.chunk_store.write_rollback(time, revision).await?;
+        self.monitor.on_resumed(revision, RecordedTo { revision, time: None });
+        (self.is_rolled_back, self.last_cut) = (false, None);
+        self.access.iter_mut().for_each(AccessRecorder::on_rollback);
+        Ok(())
+    }
+
+    /// Finds the end of the change log in the store. `backup` and `now` are the revisions of the newest backup and of
+    /// the cluster.
+    async fn resume_from_store(&mut self, backup: Option<i64>, now: i64) -> Result<ChunkBuilder, Error> {
+        let mut found = StoreScan::default();
+        self.chunk_store.for_each_current(|name| found.add(name)).await?;
+        let revision = found.resume_revision(backup, now);
+        let chunk = match found.last {
             Some(name) => self.chunk_store.try_read(&name).await?,
             None => None,
         };
@@ -272,6 +298,7 @@ impl Recorder {
             WatchError::Diverged(_) | WatchError::RolledBack { .. } => now,
             WatchError::Skipped { .. } | WatchError::Cancelled(_) | WatchError::Malformed => return,
         };
+        self.is_rolled_back |= !matches!(error, WatchError::Compacted { .. });
         self.push_without_ttls();
         let Some(builder) = &self.builder else { return };
         self.monitor.on_gap(Gap { after: builder.last_complete(), resumed_at, why: error.to_string() });

@@ -8,10 +8,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
+use tokio::sync::Notify;
 
 use crate::monitor::{Monitor, register};
-
-const NO_BACKUP: &str = "there is no backup yet, and without one the recorded changes can't be restored";
 
 /// The recorder's progress, served as JSON at `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -21,13 +20,13 @@ pub struct Status {
     pub revision: i64,
     pub recorded_to: Option<RecordedTo>,
     pub lag_revisions: i64,
-    /// The latest gap in the change log since startup. Restores from backups at `resumed_at` or later are unaffected.
+    /// The latest gap in the change log. Restores from backups at `resumed_at` or later are unaffected.
     pub gap: Option<Gap>,
     pub trouble: Option<String>,
     /// Why users, roles and the policy aren't being recorded. Keys still are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_trouble: Option<String>,
-    /// When the last search for a backup began, if it found none.
+    /// When the last search for a backup began, if it found none that the recorded changes continue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_backup_at: Option<Timestamp>,
 }
@@ -77,18 +76,11 @@ pub(super) enum Component {
     Backup,
 }
 
-/// The revisions at which the change log and the backups must meet.
-#[derive(Default)]
-struct Base {
-    log_start: Option<i64>,
-    backup: Option<i64>,
-}
-
 /// The recorder's status and metrics. Clones share them.
 #[derive(Clone)]
 pub struct RecorderMonitor {
     status: Arc<Mutex<(Status, ComponentErrors)>>,
-    base: Arc<Mutex<Base>>,
+    resumed: Arc<Notify>,
     metrics: Arc<Metrics>,
 }
 
@@ -126,7 +118,7 @@ impl Default for RecorderMonitor {
             store_failures: register(&mut registry, "store_failures", "Writes to the store that failed"),
             registry,
         };
-        Self { status: Arc::default(), base: Arc::default(), metrics: Arc::new(metrics) }
+        Self { status: Arc::default(), resumed: Arc::default(), metrics: Arc::new(metrics) }
     }
 }
 
@@ -154,12 +146,18 @@ impl RecorderMonitor {
         self.update(|status| status.revision = status.revision.max(revision));
     }
 
-    /// Initializes the status at startup, before the first chunk is written.
+    /// Initializes the status at startup and after a rollback, before the first chunk is written.
     pub(super) fn on_resumed(&self, now: i64, recorded: RecordedTo) {
         self.update(|status| {
             status.revision = now;
             status.recorded_to = Some(recorded);
         });
+        self.resumed.notify_one();
+    }
+
+    /// Completes if [`Self::on_resumed`] has run since the last call.
+    pub(super) async fn resumed(&self) {
+        self.resumed.notified().await;
     }
 
     pub(super) fn on_uploaded(&self, recorded: RecordedTo, bytes: usize) {
@@ -197,30 +195,16 @@ impl RecorderMonitor {
         self.metrics.has_error.set(is_any.into());
     }
 
-    /// `backup` is the revision of the newest backup.
-    pub(super) fn on_log_start(&self, revision: i64, backup: Option<i64>) {
-        self.base.lock().log_start = Some(revision);
-        self.check_base(backup);
+    /// `missing` is when the search began and what is wrong, if it has found no backup that the changes continue.
+    pub(super) fn on_backup_search(&self, missing: Option<(Timestamp, &str)>) {
+        self.set_error(Component::Backup, missing.map(|(_, why)| why.to_owned()));
+        self.update(|status| status.no_backup_at = missing.map(|(started, _)| started));
     }
 
-    pub(super) fn on_backup_search(&self, backup: Option<i64>, started: Timestamp) {
-        self.check_base(backup);
-        self.set_error(Component::Backup, backup.is_none().then(|| NO_BACKUP.to_owned()));
-        self.update(|status| status.no_backup_at = backup.is_none().then_some(started));
-    }
-
-    /// Reports a gap if the change log begins after the newest backup, which may have been uploading at that time.
-    fn check_base(&self, backup: Option<i64>) {
-        let mut base = self.base.lock();
-        base.backup = base.backup.max(backup);
-        if let Some((after, resumed_at)) = base.backup.zip(base.log_start).filter(|(backup, start)| backup < start)
-            && self.status().gap.is_none()
-        {
-            self.on_gap(Gap {
-                after,
-                resumed_at,
-                why: "the recorded changes begin after the newest backup".to_owned(),
-            });
+    /// Reports a gap in the store, unless the backup that a known gap needs covers it too.
+    pub(super) fn on_missing_changes(&self, gap: Gap) {
+        if self.status().gap.is_none_or(|known| known.resumed_at < gap.resumed_at) {
+            self.on_gap(gap);
         }
     }
 

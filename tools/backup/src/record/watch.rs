@@ -58,6 +58,11 @@ impl Member {
         Ok(Self { session, cluster_id: header.cluster_id, revision: header.revision })
     }
 
+    pub(super) async fn update_revision(&mut self) -> Result<(), Error> {
+        self.revision = current_header(&self.session).await?.revision;
+        Ok(())
+    }
+
     /// Starts a watch. The first events are those of `start_revision`.
     pub(super) async fn watch(self, start_revision: i64) -> Result<Watch, Error> {
         let (requests, responses) = with_timeout(self.session.watch_all(start_revision)).await?;

@@ -8,7 +8,7 @@ use object_store::ObjectStore;
 use super::select::{self, BackupSelector, SelectedBackup};
 use super::succession::{self, Lifetime};
 use crate::catalogue::{self, CLOCK_SKEW, Entry, Listing};
-use crate::changes::{HistoryId, Log, RecoveryTarget, Survey};
+use crate::changes::{ChunkStore, HistoryId, Log, Period, RecoveryTarget, Rollback, Survey};
 use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
 use crate::report::{Failure, MESSAGE_CHARS_MAX, Reason};
@@ -67,17 +67,17 @@ impl StateSelector {
             (SelectedBackup { manifest: catalogue::read(&**store, &entry.manifest.id).await?, warning }, survey)
         };
         let history = HistoryId::of(&backup.manifest);
-        let Some(log) = survey.logs.get(&history) else {
+        let chunk_store = ChunkStore::for_backup(&backup.manifest, store.clone(), keys.clone());
+        let Some(log) = current_log(&chunk_store, &backup.manifest, survey.logs.get(&history).copied()).await? else {
             let target = survey.access.get(&history).map(|_| RecoveryTarget::Revision(backup.manifest.revision));
             return Ok(Some(SelectedState { backup, target, log: None }));
         };
-        check_no_rollback(store, keys, &backup.manifest, log).await?;
         let revision = log.revision().max(backup.manifest.revision);
         if log.last.name.last > revision {
             let partial = format!("revision {} was recorded only in part, so it is left out", log.last.name.last);
             backup.warning = Some(backup.warning.into_iter().chain([partial]).collect::<Vec<_>>().join("; "));
         }
-        Ok(Some(SelectedState { backup, target: Some(RecoveryTarget::Revision(revision)), log: Some(*log) }))
+        Ok(Some(SelectedState { backup, target: Some(RecoveryTarget::Revision(revision)), log: Some(log) }))
     }
 
     /// Replaces `--cluster-id` by the cluster that has succeeded it, if that has a backup. Otherwise an ID that stays in
@@ -247,22 +247,31 @@ fn newest_backup<'a>(listed: &'a Listing, all: &[Lifetime]) -> Result<(&'a Entry
     Ok((entry, warning))
 }
 
-/// Fails if the cluster went back to an earlier revision. A replay to the highest one would then restore the abandoned
-/// writes instead of the newest.
-async fn check_no_rollback(
-    store: &Arc<dyn ObjectStore>,
-    keys: &DecryptionKeys,
-    backup: &Manifest,
-    log: &Log,
-) -> Result<(), Failure> {
+/// Returns the change log without the end that a rollback has abandoned. Fails if `backup` precedes that rollback.
+async fn current_log(chunk_store: &ChunkStore, backup: &Manifest, log: Option<Log>) -> Result<Option<Log>, Failure> {
+    match (chunk_store.period().await?, log) {
+        (Period { until: Some(Rollback { time, revision, .. }), .. }, _) => {
+            let message =
+                format!("the cluster went back to revision {revision} at {time:.0}; {}", choose_state(backup));
+            Err(Failure { error: Reason::ChangesMissing, message })
+        }
+        (Period { since: None, .. }, Some(log)) => {
+            check_no_rollback(chunk_store, backup, &log).await.map(|()| Some(log))
+        }
+        _ => Ok(chunk_store.without_abandoned(log).await?),
+    }
+}
+
+/// Detects a rollback that an earlier release has left unmarked. A replay to the highest revision would restore the
+/// abandoned writes instead of the newest.
+async fn check_no_rollback(chunk_store: &ChunkStore, backup: &Manifest, log: &Log) -> Result<(), Failure> {
     let (highest, newest) = (log.revision(), log.newest.name.last);
     if highest <= backup.revision.max(newest) {
         return Ok(());
     }
-    let chunk_store = HistoryId::of(backup).chunk_store(store, keys);
     // The replay reports an unreadable chunk, if it needs it.
     if chunk_store.try_read(&log.newest.name).await?.is_none()
-        || log.newest.times(&chunk_store).await?.1 <= log.last.times(&chunk_store).await?.1
+        || log.newest.times(chunk_store).await?.1 <= log.last.times(chunk_store).await?.1
     {
         return Ok(());
     }
@@ -278,7 +287,7 @@ mod tests {
 
     use super::*;
     use crate::catalogue::Scope;
-    use crate::changes::{Chunk, ChunkStore, Row, Watermark};
+    use crate::changes::{Chunk, Row, Watermark};
     use crate::codec::Encoding;
     use crate::manifest::Compression;
     use crate::retention::Retention;

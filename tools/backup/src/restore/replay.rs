@@ -94,10 +94,17 @@ impl Replay {
         let (sender, chunks) = mpsc::channel(QUEUED_MAX);
         let wanted: Vec<_> = names.into_iter().filter(move |name| target.may_need(name, revision)).collect();
         tokio::spawn(async move {
+            let period = match chunk_store.period().await {
+                Ok(period) => period,
+                Err(error) => return drop(sender.send(Err(error)).await),
+            };
             let mut fetched = pin!(chunk_store.read_all(wanted.clone()).zip(futures::stream::iter(wanted)));
             while let Some((chunk, name)) = fetched.next().await {
                 // The backup has the rows of this chunk, which may be from before a change of the recipients.
                 if name.last == revision && chunk.as_ref().is_err_and(|error| error.reason() == Reason::KeyMissing) {
+                    continue;
+                }
+                if chunk.as_ref().is_ok_and(|(_, chunk)| !period.has_chunk(chunk)) {
                     continue;
                 }
                 if sender.send(chunk).await.is_err() {

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use object_store::ObjectStore;
 
 use crate::catalogue::{self, Entry};
-use crate::changes::RecoveryTarget;
+use crate::changes::{HistoryId, RecoveryTarget, Rollback};
 use crate::manifest::Manifest;
 use crate::progress::format_size;
 use crate::report::{Failure, MESSAGE_CHARS_MAX, Reason};
@@ -68,7 +68,7 @@ impl BackupSelector {
 /// Result of [`choose`].
 pub struct SelectedBackup {
     pub manifest: Manifest,
-    /// Set if unreadable backups were skipped.
+    /// Set if unreadable backups were skipped, or a rollback followed.
     pub warning: Option<String>,
 }
 
@@ -95,7 +95,32 @@ pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<
     let warning = (listed.unreadable > 0).then(|| {
         format!("the store has unreadable backups ({}), which may be newer; the log names them", listed.unreadable)
     });
-    Ok(SelectedBackup { manifest: catalogue::read(store, id).await?, warning })
+    let manifest = catalogue::read(store, id).await?;
+    let abandoned = match choice.at_revision {
+        Some(revision) => check_not_abandoned(store, &manifest, revision).await?,
+        None => None,
+    };
+    Ok(SelectedBackup { manifest, warning: abandoned.into_iter().chain(warning).reduce(|one, two| one + "; " + &two) })
+}
+
+/// Fails if a rollback after `backup` has reused `revision`. Warns if it may have: the cluster can take writes before
+/// the recorder notices.
+async fn check_not_abandoned(
+    store: &dyn ObjectStore,
+    backup: &Manifest,
+    revision: i64,
+) -> Result<Option<String>, Failure> {
+    // The credentials may permit no listing of the changes, and the replay reports that if it needs them.
+    let mut rollbacks = Rollback::list(store, &HistoryId::of(backup).prefix()).await.unwrap_or_default();
+    rollbacks.retain(|rollback| backup.started < rollback.time);
+    let Some(rollback) = rollbacks.iter().min_by_key(|rollback| rollback.revision) else { return Ok(None) };
+    let (id, time) = (&backup.id, rollback.time);
+    let event = format!("the cluster went back to revision {} at {time:.0}, after backup {id}", rollback.revision);
+    if revision <= rollback.revision {
+        return Ok(Some(format!("{event}, so the last revisions before that may have abandoned writes")));
+    }
+    let message = format!("{event}; for the abandoned writes, add --id {id} (on Kubernetes: select.id)");
+    Err(Failure { error: Reason::ChangesMissing, message })
 }
 
 /// Returns the newest matching backup of each cluster and branch.
