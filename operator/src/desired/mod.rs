@@ -523,6 +523,16 @@ mod tests {
     }
 
     #[test]
+    fn second_restore_bumps_above_the_first() {
+        let mut cluster = cluster(json!({}));
+        cluster.status = serde_json::from_value(json!({"restored": {"revision": 7, "bumpedTo": 1007}})).unwrap();
+        let store = serde_json::from_value(json!({"store": {"volume": {"claimName": "c"}, "prefix": ""}})).unwrap();
+        let source = origin::RestoreSource::from_origin(&store, &cluster, None).unwrap();
+        let fetch = origin::fetch_command(&BootstrapSource::Backup(Box::new(source)), &cluster, &seed(&cluster));
+        assert!(fetch.unwrap().0.arguments.contains(&"--bump-above=1007".to_owned()));
+    }
+
+    #[test]
     fn root_password_does_not_change_member_pods() {
         let pod = |auth| {
             let cluster = cluster(json!({"tls": {"client": {"mode": "Disabled"}}, "auth": auth}));

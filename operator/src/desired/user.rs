@@ -8,7 +8,7 @@ use kube::ResourceExt;
 
 use super::{name, owned_by};
 use crate::crd::label;
-use crate::crd::v1alpha1::EtcdUser;
+use crate::crd::v1alpha1::{Authentication, EtcdUser};
 
 /// Begins the names of the users and roles of EtcdUsers. The operator deletes any that has no resource, as after a
 /// restore.
@@ -19,12 +19,13 @@ pub const USER_NAME: &str = "username";
 /// X.509's limit for a common name.
 const MAX_ACCOUNT_LEN: usize = 64;
 
-/// Returns the name of the user and its role. No resource can choose it, and a recreated resource gets another, so the
-/// old certificate stays useless.
+/// Returns the name of the user and its role. No resource can choose it. A recreated resource gets another, as does
+/// one that changes to a password, so the old certificate stays useless.
 pub fn account(user: &EtcdUser) -> String {
-    let (namespace, uid) = (user.namespace().unwrap_or_default(), name::short_uid(user));
+    let suffix = if user.spec.authentication == Authentication::Password { "-password" } else { "" };
+    let (namespace, end) = (user.namespace().unwrap_or_default(), name::short_uid(user) + suffix);
     let start = format!("{ACCOUNT_PREFIX}{namespace}/{}", user.name_any());
-    format!("{}/{uid}", name::shortened(&start, MAX_ACCOUNT_LEN - uid.len() - 1))
+    format!("{}/{end}", name::shortened(&start, MAX_ACCOUNT_LEN - end.len() - 1))
 }
 
 pub fn secret(user: &EtcdUser, data: BTreeMap<&str, String>) -> Secret {

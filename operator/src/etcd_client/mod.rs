@@ -51,6 +51,12 @@ impl Error {
         self.etcd_error().is_some_and(|error| error.is_denial() || error == EtcdError::UserNotFound)
     }
 
+    /// Returns whether the member has rejected this request, but may accept others.
+    pub fn is_refusal(&self) -> bool {
+        let Self::Rpc { status, .. } = self else { return false };
+        matches!(status.code(), Code::InvalidArgument | Code::FailedPrecondition | Code::Unknown) && !self.is_denied()
+    }
+
     pub fn etcd_error(&self) -> Option<EtcdError> {
         let Self::Rpc { status, .. } = self else { return None };
         EtcdError::of(status.message())

@@ -53,6 +53,32 @@ pub enum Change {
 }
 
 impl Change {
+    /// Returns the user or the role that this changes.
+    pub fn account(&self) -> Option<&str> {
+        match self {
+            Self::AddRole { role: name }
+            | Self::GrantPermission { role: name, .. }
+            | Self::RevokePermission { role: name, .. }
+            | Self::DeleteRole { role: name }
+            | Self::AddUser { user: name, .. }
+            | Self::ChangePassword { user: name, .. }
+            | Self::DeleteUser { user: name }
+            | Self::GrantRole { user: name, .. }
+            | Self::RevokeRole { user: name, .. } => Some(name),
+            Self::Enable | Self::Disable => None,
+        }
+    }
+
+    /// Returns whether to skip this change after the members have refused one of each of these accounts. The others
+    /// go on, so that a bad password delays no revocation.
+    pub fn is_blocked_by(&self, refused: &BTreeSet<String>) -> bool {
+        match self {
+            // That would lock out the refused accounts.
+            Self::Enable => !refused.is_empty(),
+            _ => self.account().is_some_and(|account| refused.contains(account)),
+        }
+    }
+
     /// Returns the password that this change gives to `root`.
     pub fn root_password(&self) -> Option<&Plaintext> {
         match self {
@@ -246,10 +272,13 @@ pub fn declared_accounts(
 
 pub(super) fn range(permission: &AuthPermission) -> KeyRange {
     let bytes = |text: &Option<String>| text.clone().unwrap_or_default().into_bytes();
-    match &permission.prefix {
-        Some(prefix) if prefix.is_empty() => (vec![0], vec![0]),
-        Some(prefix) => (prefix.clone().into_bytes(), prefix_end(prefix.as_bytes()).into()),
-        None => (bytes(&permission.key), bytes(&permission.range_end)),
+    permission.prefix.as_deref().map_or_else(|| (bytes(&permission.key), bytes(&permission.range_end)), prefix_range)
+}
+
+pub(super) fn prefix_range(prefix: &str) -> KeyRange {
+    match prefix.as_bytes() {
+        [] => (vec![0], vec![0]),
+        prefix => (prefix.to_vec(), prefix_end(prefix).into()),
     }
 }
 
@@ -536,6 +565,15 @@ mod tests {
         let change =
             Change::AddUser { user: "app".to_owned(), password: Some(Plaintext("secret".to_owned())), source: None };
         assert!(!format!("{change} {change:?}").contains("secret"));
+    }
+
+    #[test]
+    fn refused_account_blocks_only_its_own_changes_and_enabling() {
+        let wanted = declared_accounts(&serde_json::from_value(declared()).unwrap(), "root", |_, _| Password::None);
+        let all = changes(&wanted, &Accounts::default(), &AuthStatus::default(), &Plaintext(String::new()));
+        let blocked = all.iter().filter(|change| change.is_blocked_by(&["app".to_owned()].into()));
+        let expected = ["user app added", "role reader granted to user app", "authentication enabled"];
+        assert_eq!(blocked.map(Change::to_string).collect::<Vec<_>>(), expected);
     }
 
     #[test]

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use quorate_format::prefix_end;
 use quorate_proto::policy::GetResponse;
 
-use super::auth::{self, DeclaredAccounts};
+use super::auth::{self, DeclaredAccounts, prefix_range};
 use super::readiness::{self, Readiness};
 use crate::crd::policy::{Quota, Rules, UserLimit};
 use crate::crd::tls::Mode;
@@ -167,10 +166,6 @@ fn forbidden(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser, prefix:
     })
 }
 
-fn prefix_range(prefix: &str) -> KeyRange {
-    (prefix.as_bytes().to_vec(), prefix_end(prefix.as_bytes()).into())
-}
-
 fn contains((start, end): &KeyRange, key: &[u8]) -> bool {
     key == start || key > &start[..] && (key < &end[..] || end == b"\0")
 }
@@ -326,6 +321,13 @@ mod tests {
         let mut rules: Rules = from_value(json!({"quotas": [{"prefix": "a/", "maxKeys": 1}]})).unwrap();
         add_rules(&mut rules, &[user("a", "a/"), user("a", "a/b/")]);
         assert_eq!(json!(rules.quotas), json!([{"prefix": "a/", "maxKeys": 1}, {"prefix": "a/b/", "maxKeys": 5}]));
+    }
+
+    #[test]
+    fn change_to_password_ends_the_account_of_the_certificate() {
+        let (certificate, mut password) = (user("a", "a/"), user("a", "a/"));
+        password.spec.authentication = Authentication::Password;
+        assert_ne!(desired::user::account(&certificate), desired::user::account(&password));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! password. It then writes each new root password to the login Secret before it sets it, so that a crash can't lock it
 //! out.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Secret;
@@ -232,8 +232,10 @@ impl AuthSync<'_> {
         let applied = match self.apply_changes(&wanted, &mut status).await {
             Ok(applied) => applied,
             Err(SyncError::Kubernetes(error)) => return Err(error),
-            Err(SyncError::Etcd(error)) => {
-                return Ok(AuthOutcome::new(status, Reason::AuthRefused, act::format_error(&error)));
+            Err(SyncError::Etcd { error, account }) => {
+                let subject = account.map(|name| format!("the user or role {name} can't be changed: "));
+                let message = subject.unwrap_or_default() + &act::format_error(&error);
+                return Ok(AuthOutcome::new(status, Reason::AuthRefused, message));
             }
         };
         let is_rejected = match self.connections.login {
@@ -329,14 +331,26 @@ impl AuthSync<'_> {
             // Only the roles tell whose quotas these are, and they are about to change.
             policy::manage_quotas(cluster, plan::user::abandoned_quotas(wanted, &found), self.context).await?;
         }
-        let mut applied = Vec::new();
+        let (mut applied, mut refused, mut first_refusal) = (Vec::new(), BTreeSet::new(), None);
         for change in changes {
+            if change.is_blocked_by(&refused) {
+                continue;
+            }
             let result = self.apply_change(&change).await;
             self.context.metrics.record_step("Auth", result.is_ok());
-            result?;
-            auth::record_change(status, &change);
-            applied.push(change.to_string());
+            match result {
+                Err(SyncError::Etcd { error, account: Some(name) }) if error.is_refusal() => {
+                    refused.insert(name.clone());
+                    first_refusal.get_or_insert(SyncError::Etcd { error, account: Some(name) });
+                }
+                Err(error) => return Err(error),
+                Ok(()) => {
+                    auth::record_change(status, &change);
+                    applied.push(change.to_string());
+                }
+            }
         }
+        first_refusal.map_or(Ok(()), Err)?;
         tracing::info!(cluster = cluster.name_any(), namespace = cluster.namespace(), "{}", applied.join("; "));
         auth::prune_status(status, wanted);
         self.context.auth.record_check(cluster, self.users, None);
@@ -344,12 +358,13 @@ impl AuthSync<'_> {
     }
 
     async fn apply_change(&self, change: &Change) -> Result<(), SyncError> {
+        let refused = |error| SyncError::Etcd { error, account: change.account().map(str::to_owned) };
         let Some((current, next)) = self.password.as_ref().zip(change.root_password()) else {
-            return Ok(act::change_auth(self.client, change).await?);
+            return act::change_auth(self.client, change).await.map_err(refused);
         };
         let (client, cluster) = (&self.context.client, &self.world.cluster);
         act::save_login(client, cluster, current, Some(next)).await.map_err(SyncError::Kubernetes)?;
-        act::change_auth(self.client, change).await?;
+        act::change_auth(self.client, change).await.map_err(refused)?;
         act::save_login(client, cluster, next, None).await.map_err(SyncError::Kubernetes)
     }
 
@@ -366,7 +381,7 @@ impl AuthSync<'_> {
 
 enum SyncError {
     Kubernetes(act::ObjectsError),
-    Etcd(etcd_client::Error),
+    Etcd { error: etcd_client::Error, account: Option<String> },
 }
 
 impl From<kube::Error> for SyncError {
@@ -377,7 +392,7 @@ impl From<kube::Error> for SyncError {
 
 impl From<etcd_client::Error> for SyncError {
     fn from(error: etcd_client::Error) -> Self {
-        Self::Etcd(error)
+        Self::Etcd { error, account: None }
     }
 }
 

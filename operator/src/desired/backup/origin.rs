@@ -35,6 +35,8 @@ pub struct RestoreSource {
     /// Name of a snapshot file to restore in place of a backup.
     pub snapshot: Option<String>,
     pub bump_revision: i64,
+    /// The revision at which the running cluster began, if it was restored. Its clients must not see a lower one.
+    pub bumped_before: Option<i64>,
     /// Size of the snapshot, if an EtcdBackup reports it.
     pub snapshot_bytes: Option<f64>,
     pub worker: Worker,
@@ -157,6 +159,7 @@ impl RestoreSource {
             allows_empty: false,
             snapshot: origin.snapshot.clone(),
             bump_revision: origin.bump_revision,
+            bumped_before: cluster.status.as_ref().and_then(|status| status.restored.as_ref()?.bumped_to),
             snapshot_bytes: found.and_then(database::backup_bytes),
             worker: found
                 .into_iter()
@@ -209,6 +212,7 @@ pub fn fetch_command(
             source.add_selection_args(&mut command);
             if source.bump_revision > 0 {
                 command.flag("bump-revision", source.bump_revision);
+                source.bumped_before.iter().for_each(|revision| command.flag("bump-above", revision));
                 command.arguments.push("--mark-compacted".to_owned());
                 command.arguments.extend(source.snapshot.is_none().then(|| "--bump-above-store".to_owned()));
             }

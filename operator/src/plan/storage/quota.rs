@@ -2,6 +2,7 @@
 
 use super::volume;
 use crate::crd::condition::Reason;
+use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired::backup::origin::BootstrapSource;
 use crate::desired::{flags, quantity, requested_storage};
@@ -35,8 +36,9 @@ pub fn fit_initial_data(world: &World) -> Option<Decision> {
     // Without its source, the member would get no new pod.
     let has_source = !matches!(world.bootstrap_source, BootstrapSource::Missing(_));
     let [member] = &world.members[..] else { return None };
-    let pod =
-        member.pod.as_ref().filter(|pod| has_source && world.cluster_id().is_none() && !pod::is_terminating(pod))?;
+    // It may serve already, and have a cluster ID.
+    let is_new = member.object.spec.begins == Begins::Forming;
+    let pod = member.pod.as_ref().filter(|pod| has_source && is_new && !pod::is_terminating(pod))?;
     // Only the pod that has fetched the data has this report, so the member restarts once.
     let data = world.restore_report()?.get("databaseBytes")?.as_i64()?;
     let capacity = volume::min_size_bytes(world)?;
@@ -82,7 +84,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::crd::member::Begins;
     use crate::observe::EtcdState;
     use crate::plan::fixture::guards::*;
     use crate::plan::membership::pods;
@@ -131,6 +132,15 @@ mod tests {
         assert_eq!(reconcile(&mut world), None);
         assert_eq!(crate::desired::volume::size(&world.cluster).0, "24Gi");
         assert_eq!(world.cluster.status.unwrap().restored.unwrap().revision, 7);
+    }
+
+    #[test]
+    fn first_member_restarts_although_it_has_begun_to_serve() {
+        let mut world = importing(10);
+        let mut status = crate::status::compute(&world, &fit_initial_data(&world).unwrap());
+        status.cluster_id = Some("c1".to_owned());
+        world.cluster.status = Some(status);
+        assert!(matches!(fit_initial_data(&world).unwrap().step, Some(Step::DeletePod { .. })));
     }
 
     #[test]

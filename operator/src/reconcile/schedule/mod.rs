@@ -63,6 +63,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         blocker: blocked_reason(&schedule, cluster.as_deref(), &namespace, &context).await?.or(key_change),
         cluster_id: cluster.as_deref().and_then(EtcdCluster::formed_id).map(|id| format!("{id:x}")),
         auto_since: cluster.as_deref().and_then(|one| Some(one.spec.auto_bootstrap().and(one.creation_timestamp())?.0)),
+        recovered_at: cluster.as_deref().and_then(recovered_at),
         auto_mismatch: (cluster.as_deref())
             .and_then(|one| auto_bootstrap::mismatch(one, context.schedules.state().iter().map(Arc::as_ref))),
         settings_hash: settings_hash(&schedule, cluster.as_deref(), &namespace, &context).await?,
@@ -100,6 +101,11 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     publish_warnings(&schedule, &status, &context).await;
     write_and_save(&context, &schedule, schedule.status.as_ref(), &status).await?;
     Ok(Action::requeue(if has_started { POLL_INTERVAL } else { wait }))
+}
+
+fn recovered_at(cluster: &EtcdCluster) -> Option<Timestamp> {
+    let recovery = cluster.status.as_ref()?.recovery.as_ref()?;
+    recovery.is_done.then_some(recovery.started.0)
 }
 
 /// Logs an error of the PITR recorder or a restore drill, and returns its message.

@@ -41,6 +41,8 @@ pub struct ObservedSchedule<'a> {
     pub cluster_id: Option<String>,
     /// When the cluster was created, if it has `bootstrap.auto`. It then needs a backup of its own at once.
     pub auto_since: Option<Timestamp>,
+    /// When the cluster's last recovery from quorum loss began, if that has ended.
+    pub recovered_at: Option<Timestamp>,
     /// Why `bootstrap.auto` wouldn't restore the backups of any of the cluster's schedules.
     pub auto_mismatch: Option<String>,
     /// Changes with the spec, with the Secrets that it names, and when the cluster is replaced, hibernates or resumes.
@@ -321,6 +323,7 @@ pub(super) mod tests {
             blocker: None,
             cluster_id: None,
             auto_since: None,
+            recovered_at: None,
             auto_mismatch: None,
             settings_hash: "settings".to_owned(),
             backups,

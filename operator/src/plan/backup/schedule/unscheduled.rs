@@ -1,11 +1,12 @@
-//! Backups that can't wait for their due time: the first one, a retry, and one after a gap in the recording.
+//! Backups that can't wait for their due time: the first one, a retry, and one after a gap or a recovery.
 
 use jiff::SignedDuration;
 use kube::ResourceExt;
 
 use super::history::store_hash;
 use super::{ObservedSchedule, ScheduleDecision};
-use crate::crd::schedule::Gap;
+use crate::crd::schedule::{Gap, RecorderPhase};
+use crate::digest;
 
 /// Time between attempts at the first backup of a cluster with `bootstrap.auto`, which a disaster would lose.
 const FIRST_BACKUP_RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
@@ -47,8 +48,9 @@ pub(super) fn missing_backup(observed: &ObservedSchedule<'_>, decision: &Schedul
     }
     let hash = store_hash(&schedule.spec.store, schedule.spec.encryption.as_ref());
     if status.backed_up_store_hash.as_ref().is_some_and(|then| *then != hash) {
-        let generation = schedule.metadata.generation.unwrap_or_default().to_string();
-        return Some((backup_name(observed, "store", &generation), "the store or its recipients have changed".into()));
+        // A recreated schedule repeats its generations, and its predecessor's backups remain.
+        let edit = digest::short(format!("{:?} {:?}", schedule.metadata.uid, schedule.metadata.generation));
+        return Some((backup_name(observed, "store", &edit), "the store or its recipients have changed".into()));
     }
     let last = status.last_success.as_ref();
     let no_backup_at = observed.recorder.as_ref().and_then(|report| report.as_ref().ok()?.no_backup_at);
@@ -57,6 +59,13 @@ pub(super) fn missing_backup(observed: &ObservedSchedule<'_>, decision: &Schedul
     {
         let why = "the store has no backup that the recorded changes continue";
         return Some((backup_name(observed, "lost", &finished.as_second().to_string()), why.to_owned()));
+    }
+    // A recorder that notices the rollback needs a backup after that.
+    if let Some(recovery) = observed.recovered_at.filter(|at| last.is_some_and(|last| last.finished.0 < *at))
+        && status.recorder.as_ref().is_none_or(|recorder| recorder.phase == RecorderPhase::Recording)
+    {
+        let why = "the last backup may have writes that the recovery from quorum loss has discarded";
+        return Some((backup_name(observed, "since", &recovery.as_second().to_string()), why.to_owned()));
     }
     let since = match last {
         Some(success) => observed.auto_since.filter(|since| success.finished.0 < *since),
@@ -98,8 +107,8 @@ mod tests {
             (json!({}), "a1", None, None),
             (json!({"encryption": {"identitySecret": "s"}}), "a1", None, None),
             (json!({}), "b2", None, Some("s-of-b2")),
-            (json!({"store": {"s3": {"bucket": "other"}}}), "a1", None, Some("s-store-0")),
-            (json!({"encryption": {"recipients": ["age1new"]}}), "a1", None, Some("s-store-0")),
+            (json!({"store": {"s3": {"bucket": "other"}}}), "a1", None, Some("s-store-")),
+            (json!({"encryption": {"recipients": ["age1new"]}}), "a1", None, Some("s-store-")),
             (json!({"recorder": {}}), "a1", Some("2026-11-28T05:00:25Z"), None),
             (json!({"recorder": {}}), "a1", Some("2026-11-28T05:01:25Z"), Some("s-lost-1795842020")),
         ] {
@@ -110,8 +119,41 @@ mod tests {
                 recorder: Some(Ok(report)),
                 ..observed_at(&schedule, "2026-11-28T05:02:00Z", Vec::new())
             });
-            assert_eq!(created(&decision).as_deref(), expected, "{spec} {id}");
+            let name = created(&decision);
+            assert_eq!(name.as_ref().map(|name| &name[..expected.map_or(0, str::len)]), expected, "{spec} {id}");
             assert_eq!(decision.status.recovery_point.is_none(), expected.is_some(), "{spec} {id}");
+        }
+    }
+
+    #[test]
+    fn backup_of_a_schedules_predecessor_does_not_stand_in_for_one_in_another_store() {
+        let mut backups = Vec::new();
+        for uid in ["first", "recreated"] {
+            let mut schedule = schedule(json!({"store": {"s3": {"bucket": uid}}}), backed_up(&json!({})));
+            schedule.metadata.uid = Some(uid.to_owned());
+            let observed = observed_at(&schedule, "2026-11-28T05:02:00Z", backups.clone());
+            let decision = next(&ObservedSchedule { cluster_id: Some("a1".to_owned()), ..observed });
+            backups.push(completed(&created(&decision).unwrap(), "2026-11-28T04:00:00Z", 1));
+        }
+    }
+
+    #[test]
+    fn backup_follows_a_recovery_from_quorum_loss_once_the_recorder_is_back() {
+        let behind = RecorderReport { trouble: Some("no leader".to_owned()), ..<_>::default() };
+        for (spec, recorder, recovered_at, expected) in [
+            (json!({}), None, "2026-11-28T04:00:00Z", None),
+            (json!({}), None, "2026-11-28T05:01:00Z", Some("s-since-1795842060")),
+            (json!({"recorder": {}}), Some(behind), "2026-11-28T05:01:00Z", None),
+            (json!({"recorder": {}}), Some(<_>::default()), "2026-11-28T05:01:00Z", Some("s-since-1795842060")),
+        ] {
+            let schedule = schedule(spec.clone(), backed_up(&json!({})));
+            let decision = next(&ObservedSchedule {
+                cluster_id: Some("a1".to_owned()),
+                recovered_at: Some(recovered_at.parse().unwrap()),
+                recorder: recorder.map(Ok),
+                ..observed_at(&schedule, "2026-11-28T05:02:00Z", Vec::new())
+            });
+            assert_eq!(created(&decision).as_deref(), expected, "{spec} {recovered_at}");
         }
     }
 
