@@ -69,14 +69,13 @@ impl Change {
         }
     }
 
-    /// Returns whether to skip this change after the members have refused one of each of these accounts. The others
-    /// go on, so that a bad password delays no revocation.
-    pub fn is_blocked_by(&self, refused: &BTreeSet<String>) -> bool {
-        match self {
-            // That would lock out the refused accounts.
-            Self::Enable => !refused.is_empty(),
-            _ => self.account().is_some_and(|account| refused.contains(account)),
-        }
+    /// Returns whether to skip this change after the members have refused another. Most go on, so that a bad password
+    /// delays no revocation.
+    pub fn is_blocked_by(&self, refused: &Self) -> bool {
+        let is_missing =
+            matches!(refused, Self::AddUser { .. } | Self::AddRole { .. }) && refused.account() == self.account();
+        // Enabling could lock out the refused account.
+        is_missing || *self == Self::Enable
     }
 
     /// Returns the password that this change gives to `root`.
@@ -568,12 +567,16 @@ mod tests {
     }
 
     #[test]
-    fn refused_account_blocks_only_its_own_changes_and_enabling() {
-        let wanted = declared_accounts(&serde_json::from_value(declared()).unwrap(), "root", |_, _| Password::None);
-        let all = changes(&wanted, &Accounts::default(), &AuthStatus::default(), &Plaintext(String::new()));
-        let blocked = all.iter().filter(|change| change.is_blocked_by(&["app".to_owned()].into()));
-        let expected = ["user app added", "role reader granted to user app", "authentication enabled"];
-        assert_eq!(blocked.map(Change::to_string).collect::<Vec<_>>(), expected);
+    fn refusal_blocks_only_enabling_and_changes_of_an_account_that_does_not_exist() {
+        let (user, role, password) = (|| "app".to_owned(), || "old".to_owned(), Plaintext(String::new()));
+        let later =
+            [Change::RevokeRole { user: user(), role: role() }, Change::DeleteRole { role: role() }, Change::Enable];
+        for (refused, expected) in [
+            (Change::AddUser { user: user(), password: None, source: None }, [true, false, true]),
+            (Change::ChangePassword { user: user(), password, source: String::new() }, [false, false, true]),
+        ] {
+            assert_eq!(later.each_ref().map(|change| change.is_blocked_by(&refused)), expected, "{refused}");
+        }
     }
 
     #[test]

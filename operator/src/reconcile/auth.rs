@@ -4,7 +4,7 @@
 //! password. It then writes each new root password to the login Secret before it sets it, so that a crash can't lock it
 //! out.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Secret;
@@ -331,17 +331,17 @@ impl AuthSync<'_> {
             // Only the roles tell whose quotas these are, and they are about to change.
             policy::manage_quotas(cluster, plan::user::abandoned_quotas(wanted, &found), self.context).await?;
         }
-        let (mut applied, mut refused, mut first_refusal) = (Vec::new(), BTreeSet::new(), None);
+        let (mut applied, mut refused, mut first_refusal) = (Vec::new(), Vec::new(), None);
         for change in changes {
-            if change.is_blocked_by(&refused) {
+            if refused.iter().any(|other| change.is_blocked_by(other)) {
                 continue;
             }
             let result = self.apply_change(&change).await;
             self.context.metrics.record_step("Auth", result.is_ok());
             match result {
-                Err(SyncError::Etcd { error, account: Some(name) }) if error.is_refusal() => {
-                    refused.insert(name.clone());
-                    first_refusal.get_or_insert(SyncError::Etcd { error, account: Some(name) });
+                Err(SyncError::Etcd { error, account }) if error.is_refusal() => {
+                    first_refusal.get_or_insert(SyncError::Etcd { error, account });
+                    refused.push(change);
                 }
                 Err(error) => return Err(error),
                 Ok(()) => {

@@ -35,7 +35,7 @@ const WAITS_FOR_QUORUM: &str = "waiting to import the data directory of etcd unt
     member with --force-new-cluster";
 const WAITS_FOR_OTHERS: &str = "waiting to import the data directory of etcd, because the other members may run etcd";
 const STARTS_MIXED: &str = "starting a mixed cluster, because the absent members may run etcd; it finalizes itself if \
-    they run Quorate or are removed. If this member restarts before that, run `etcdctl takeover finalize`";
+    they run Quorate or are removed. If all running members restart before that, run `etcdctl takeover finalize`";
 const STARTS_NATIVE: &str = "starting a native cluster without some members; they can only join with Quorate";
 const WAITS_FOR_ALL: &str = "waiting to import the snapshot of a mixed cluster until all members run Quorate, or one \
     runs etcd. If some are lost for good, restore the snapshot again without them in --initial-cluster";
@@ -110,7 +110,7 @@ impl<'a> EtcdCluster<'a> {
     /// Repeats [`EtcdCluster::find_takeover`]. Ends once a quorum of voters is native or also waits. After the
     /// restore of a mixed cluster, all members must wait, or one must be native.
     pub async fn wait_for_peers(&self, source: &EtcdDir) -> Result<ImportMode, Error> {
-        let (mut backoff, mut quorum_since) = (RETRY_BACKOFF, None);
+        let (mut backoff, mut quorum_since, mut had_quorum) = (RETRY_BACKOFF, None, false);
         let [warnings, timeout_warnings] = <[Throttle; 2]>::default();
         let was_mixed = source.restores_mixed_cluster()?;
         loop {
@@ -118,7 +118,9 @@ impl<'a> EtcdCluster<'a> {
             // The protocols come second, because a mixed member that has just started looks ready too.
             let protocols = self.protocols().await;
             if let Some(state) = takeover(source, &protocols)? {
-                return Ok(ImportMode::Mixed(state));
+                // The peer may have timed out first. If it runs etcd, that soon decides the mode.
+                let is_undecided = had_quorum && source.restores_etcd_snapshot()?;
+                return Ok(if is_undecided { ImportMode::Undecided(state) } else { ImportMode::Mixed(state) });
             }
             // Release 90d04af5 serves no process ID.
             let is_native =
@@ -128,6 +130,7 @@ impl<'a> EtcdCluster<'a> {
             let ready: Vec<u64> = ready.map(|(member, _)| member.id).collect();
             let has_quorum = ListedMember::are_quorum(&self.members, &ready);
             quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
+            had_quorum |= has_quorum;
             let delay = match protocols.is_empty() {
                 true if was_mixed && ready.len() < self.members.len() => Duration::MAX,
                 true if states.contains(&PeerState::Unidentified) => IDENTIFY_TIMEOUT,
@@ -136,7 +139,10 @@ impl<'a> EtcdCluster<'a> {
             };
             let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
             let peer_urls: Vec<_> = missing.flat_map(|member| &member.peer_urls).collect();
-            if quorum_since.is_some_and(|since| since.elapsed() >= delay) {
+            // One member chooses and the others follow, because their directories may lead to different choices.
+            let own_delay =
+                delay.saturating_mul(if ready.iter().min() == Some(&self.identity.member_id) { 1 } else { 2 });
+            if quorum_since.is_some_and(|since| since.elapsed() >= own_delay) {
                 if delay.is_zero() {
                     return Ok(ImportMode::Native);
                 }

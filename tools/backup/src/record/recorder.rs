@@ -253,7 +253,9 @@ impl Recorder {
 
     /// Stores that a new history continues after `revision`.
     async fn mark_rollback(&mut self, revision: i64) -> Result<(), Error> {
-        let time = Timestamp::now();
+        // The watermarks of a busy cluster are ahead of the clock.
+        let recorded_ms = self.builder.as_ref().map_or(0, ChunkBuilder::last_watermark_ms);
+        let time = Timestamp::now().max(Timestamp::from_millisecond(recorded_ms + 1).unwrap_or_default());
         self.flush(FLUSH_TIMEOUT).await?;
         tokio::time::sleep(STORE_TIME_RESOLUTION).await;
         self.chunk_store.write_rollback(time, revision).await?;
@@ -400,9 +402,30 @@ mod tests {
     use std::sync::Arc;
 
     use object_store::local::LocalFileSystem;
+    use object_store::memory::InMemory;
 
     use super::*;
     use crate::report::Reason;
+
+    fn recorder(chunk_store: ChunkStore) -> Recorder {
+        let settings = Settings {
+            members: ClusterAccess::default(),
+            cluster_id: 7,
+            interval: Duration::from_secs(3),
+            spool: None,
+        };
+        Recorder::new(settings, chunk_store, RecorderMonitor::default(), CancellationToken::new())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rollback_follows_watermarks_that_are_ahead_of_the_clock() {
+        let mut recorder = recorder(ChunkStore::new(Arc::new(InMemory::new()), 7));
+        let ahead_ms = Timestamp::now().as_millisecond() + 30_000;
+        recorder.builder = Some(ChunkBuilder::new(7, WatchStart::default(), ahead_ms));
+        recorder.mark_rollback(5).await.unwrap();
+        let period = recorder.chunk_store.period().await.unwrap();
+        assert_eq!([ahead_ms, ahead_ms + 1].map(|unix_ms| period.contains(unix_ms)), [false, true]);
+    }
 
     #[tokio::test]
     async fn shutdown_fails_when_changes_cannot_be_flushed() {
@@ -410,13 +433,7 @@ mod tests {
         // A regular file at the change log's path makes every upload fail.
         std::fs::write(dir.path().join(crate::layout::CHANGES), "").unwrap();
         let chunk_store = ChunkStore::new(Arc::new(LocalFileSystem::new_with_prefix(&dir).unwrap()), 7);
-        let settings = Settings {
-            members: ClusterAccess::default(),
-            cluster_id: 7,
-            interval: Duration::from_secs(3),
-            spool: None,
-        };
-        let mut recorder = Recorder::new(settings, chunk_store, RecorderMonitor::default(), CancellationToken::new());
+        let mut recorder = recorder(chunk_store);
         recorder.push(Some(Chunk::default()));
         let error = recorder.finish(Duration::from_millis(100)).await.unwrap_err();
         assert!(matches!(error, Error::Unflushed { .. }) && error.reason() == Reason::StoreUnavailable, "{error:?}");

@@ -156,6 +156,7 @@ async fn restore_without_last_member(release: &'static str) -> Mixed {
     restore_onto_quorum(&mut mixed).await;
     mixed.cluster.member(0).ready().await.unwrap();
     mixed.cluster.member(1).ready().await.unwrap();
+    assert_eq!((0..2).map(|at| mixed.logged(at, "starting a mixed cluster")).sum::<usize>(), 1, "one member chooses");
     mixed
 }
 
@@ -185,6 +186,10 @@ async fn restored_quorum_finalizes_itself_once_last_member_runs_quorate_or_is_re
             retry("the removal", async || client.member_remove(absent).await).await;
             mixed.ids.remove(&2);
         } else {
+            // The other one goes on with the finalization.
+            let first = (0..2).find(|at| mixed.logged(*at, "starting a mixed cluster") > 0).unwrap();
+            mixed.terminate(first).await;
+            mixed.launch(&[first]).await;
             mixed.select(2, Flavour::Quorate);
             mixed.launch(&[2]).await;
         }
