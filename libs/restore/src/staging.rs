@@ -85,7 +85,7 @@ impl<'a> Staging<'a> {
     ) -> Result<RestoreStats, Error> {
         match self.format {
             Format::Etcd => {
-                if snapshot.is_from_writer() {
+                if cluster.members.len() > 1 && snapshot.is_from_writer() {
                     fs::write(self.member.join(QUORATE_SNAPSHOT), "").map_err(Error::Publish)?;
                 }
                 database::write(snapshot, &self.snap.join("db"), Some(cluster), contents, progress)

@@ -43,7 +43,6 @@ use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
 use quorate_telemetry::traces::Traces;
 use quorate_telemetry::traffic::Totals;
-use quorate_tls::net::dial::Dialer;
 use security::Security;
 use sockets::Sockets;
 use statefulset::Pod;
@@ -156,8 +155,7 @@ async fn run_opened(
     // Serves peers first, because without them there is no quorum.
     running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, pod, data_dir);
     announce::serving_peers(config, identity.member_id);
-    let jobs = running.start_jobs(config, data_dir, dial, wal, disks, disk_full_gate);
-    running.finalize_if(is_undecided, &jobs);
+    let jobs = running.start_jobs(recovery, wal, disks, is_undecided);
 
     let serve = async {
         let pod_jobs = match pod {
@@ -398,13 +396,12 @@ impl RunningMember {
 
     fn start_jobs(
         &self,
-        config: &Config,
-        data_dir: &DataDir,
-        dial: &Dialer,
+        recovery: &Recovery<'_, Host<'_>>,
         wal: quorate_wal::Wal,
         mut disks: DiskMonitor,
-        disk_full_gate: &DiskFullGate,
+        is_undecided: bool,
     ) -> CancellationToken {
+        let Recovery { config, data_dir, dial, host: &Host { disk_full_gate, .. } } = *recovery;
         let (stop, store) = (CancellationToken::new(), self.member.store().clone());
         let check_space = move || disks.check(|| store.temporary_bytes());
         let jobs = run_jobs(config, &self.member, data_dir, dial, check_space, disk_full_gate);
@@ -417,14 +414,11 @@ impl RunningMember {
             self.member.diverts().clone(),
         );
         self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(diverting));
-        stop
-    }
-
-    fn finalize_if(&self, is_undecided: bool, stop: &CancellationToken) {
         if is_undecided {
             let finalizing = jobs::finalize_unless_etcd_joins(self.member.raft().clone());
             self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(finalizing));
         }
+        stop
     }
 
     /// Runs the steps of a graceful shutdown that need the peers. Each may take `timeout`.

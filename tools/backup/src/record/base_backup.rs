@@ -209,7 +209,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn gap_of_an_earlier_recorder_is_reported_again() {
         let checked = Checked::start();
-        catalogue::tests::add(&checked.store, "c1", 0, 10).await;
+        catalogue::tests::add(&checked.store, "c1", 1, 10).await;
         checked.record(10, 12).await;
         checked.record(15, 20).await;
         assert_eq!(checked.gap_after(INTERVAL).await, Some((12, 15)));
