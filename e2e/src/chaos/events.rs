@@ -192,6 +192,10 @@ async fn fill_quota(cluster: &Cluster) -> Result<(), Error> {
 
 /// Follows etcd's runbook for NOSPACE.
 pub async fn reclaim_space(cluster: &mut Cluster, clients: &Clients) -> Result<(), Error> {
+    // A member that is defragmented before it has caught up may exceed the quota afterwards.
+    for at in cluster.measured() {
+        cluster.retry("a read", async |cluster| cluster.ctl(&[at])?.run(&["get", "absent"]).await?.success()).await?;
+    }
     compact(cluster, clients).await?;
     command(cluster, "defrag").await?;
     command(cluster, "alarm disarm").await
