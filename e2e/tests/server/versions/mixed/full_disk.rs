@@ -177,7 +177,7 @@ async fn start_on_own_volumes(quorate: &[usize]) -> (Mixed, Vec<Volume>) {
 #[tokio::test]
 #[ignore = "needs root, time"]
 async fn leader_that_cannot_write_transfers_leadership_although_all_disks_are_nearly_full() {
-    let (mut mixed, volumes) = start_on_own_volumes(&[0, 1, 2]).await;
+    let (mixed, volumes) = start_on_own_volumes(&[0, 1, 2]).await;
     mixed.cluster.transfer_leadership(0).await.unwrap();
     let mut client = mixed.client(1).await;
     let lease = client.lease_grant(600, None).await.unwrap().id();
@@ -203,7 +203,7 @@ async fn leader_that_cannot_write_transfers_leadership_although_all_disks_are_ne
 #[tokio::test]
 #[ignore = "needs root, time"]
 async fn member_that_cannot_write_gives_leadership_to_etcd_while_no_quorum_has_space() {
-    let (mut mixed, volumes) = start_on_own_volumes(&[1, 2]).await;
+    let (mixed, volumes) = start_on_own_volumes(&[1, 2]).await;
     mixed.cluster.transfer_leadership(ETCD).await.unwrap();
     let (mut client, value) = (mixed.client(ETCD).await, Vec::from_iter(rand::random_iter::<u8>().take(1 << 20)));
     let lease = client.lease_grant(600, None).await.unwrap().id();
