@@ -321,4 +321,27 @@ mod tests {
             assert_eq!(report_delay(store, since, &monitor).await, is_reported);
         }
     }
+
+    #[tokio::test]
+    async fn users_are_read_again_after_a_rollback() {
+        let (spool, auth) = (tempfile::tempdir().unwrap(), AuthState { is_enabled: true, revision: 5 });
+        let settings =
+            Settings { members: ClusterAccess::default(), cluster_id: 7, interval: Duration::ZERO, spool: None };
+        let mut writer = Writer {
+            settings,
+            spool: spool.path().to_owned(),
+            chunk_store: ChunkStore::new(std::sync::Arc::new(object_store::memory::InMemory::new()), 7),
+            auth: Some((auth, Vec::new())),
+            rollbacks: 0,
+            endpoint_index: 0,
+            next_snapshot: Instant::now(),
+        };
+        let mut store = async |fingerprint, rollbacks| {
+            let check = AccessCheck { fingerprint, revision: 1, unix_ms: 1 };
+            let observed = Observed { check, auth, policy: None, previous: None, rollbacks };
+            writer.store(&mut watch::channel(Some(observed)).1).await
+        };
+        assert!(store(1, 0).await.unwrap());
+        assert!(matches!(store(2, 1).await, Err(Error::StreamClosed)), "there is no endpoint for a snapshot");
+    }
 }

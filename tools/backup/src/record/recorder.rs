@@ -422,7 +422,9 @@ mod tests {
         let mut recorder = recorder(ChunkStore::new(Arc::new(InMemory::new()), 7));
         let ahead_ms = Timestamp::now().as_millisecond() + 30_000;
         recorder.builder = Some(ChunkBuilder::new(7, WatchStart::default(), ahead_ms));
+        let started = Instant::now();
         recorder.mark_rollback(5).await.unwrap();
+        assert!(started.elapsed() >= Duration::from_secs(1), "S3 would give it the time of the last chunk");
         let period = recorder.chunk_store.period().await.unwrap();
         assert_eq!([ahead_ms, ahead_ms + 1].map(|unix_ms| period.contains(unix_ms)), [false, true]);
     }
