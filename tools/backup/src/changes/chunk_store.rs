@@ -186,11 +186,11 @@ impl ChunkStore {
         matches!(self.store.head(object).await, Err(object_store::Error::NotFound { .. }))
     }
 
-    /// Returns the revision and the manifest of each backup of this cluster since its last rollback, the newest last.
-    pub async fn current_backups(&self) -> Result<Vec<(i64, Path)>, ChunkStoreError> {
+    /// Returns the revision and the manifest of this cluster's newest backup since its last rollback.
+    pub async fn newest_backup(&self) -> Result<Option<(i64, Path)>, ChunkStoreError> {
         let (cluster_id, period) = (format!("{:x}", self.cluster_id), self.period().await?);
         let mut listed = self.store.list(Some(&Path::from(layout::BACKUPS)));
-        let mut backups = Vec::new();
+        let mut newest = None;
         while let Some(object) = listed.try_next().await? {
             if object.location.filename() != Some(layout::MANIFEST) || object.size > BYTES_MAX {
                 continue;
@@ -201,11 +201,10 @@ impl ChunkStore {
             if manifest.history() == (cluster_id.as_str(), self.branch.as_deref())
                 && period.contains(manifest.started.as_millisecond())
             {
-                backups.push((manifest.revision, object.location));
+                newest = newest.max(Some((manifest.revision, object.location)));
             }
         }
-        backups.sort_unstable();
-        Ok(backups)
+        Ok(newest)
     }
 
     pub fn encode(&self, chunk: &Chunk) -> Result<(ChunkName, Bytes), ChunkStoreError> {

@@ -65,7 +65,7 @@ fn recorded_revision(monitor: &RecorderMonitor) -> i64 {
 
 async fn check(chunk_store: &ChunkStore, monitor: &RecorderMonitor) -> Result<Option<Base>, ChunkStoreError> {
     let (started, recorded) = (Timestamp::now(), recorded_revision(monitor));
-    let Some((revision, manifest)) = chunk_store.current_backups().await?.pop() else {
+    let Some((revision, manifest)) = chunk_store.newest_backup().await? else {
         let why = if chunk_store.period().await?.since.is_some() { NO_NEW_BACKUP } else { NO_BACKUP };
         monitor.on_backup_search(Some((started, why)));
         return Ok(None);
@@ -82,7 +82,7 @@ async fn check(chunk_store: &ChunkStore, monitor: &RecorderMonitor) -> Result<Op
     }
     let resumed_at = ranges.start_of(recorded);
     // A later backup's retention may have deleted the chunks during the listing.
-    if revision < resumed_at && chunk_store.current_backups().await?.pop().is_none_or(|newest| newest.0 < resumed_at) {
+    if revision < resumed_at && chunk_store.newest_backup().await?.is_none_or(|newest| newest.0 < resumed_at) {
         monitor.on_missing_changes(Gap { after: ranges.end_of(revision), resumed_at, why: NO_CHANGES.to_owned() });
         // The operator takes a gap for covered if its last backup is later, but that backup may be gone.
         monitor.on_backup_search(Some((started, NO_CHANGES)));

@@ -243,12 +243,12 @@ impl Recorder {
 
     /// Returns the highest revision in a backup. A recorder that has started goes on while the store is down.
     async fn newest_backup(&self) -> Result<Option<i64>, Error> {
-        let listing = self.chunk_store.current_backups();
-        let mut backups = match self.builder {
+        let listing = self.chunk_store.newest_backup();
+        let newest = match self.builder {
             None => listing.await?,
             Some(_) => tokio::time::timeout(FLUSH_TIMEOUT, listing).await.ok().and_then(Result::ok).unwrap_or_default(),
         };
-        Ok(backups.pop().map(|(revision, _)| revision))
+        Ok(newest.map(|(revision, _)| revision))
     }
 
     /// Stores that a new history continues after `revision`.

@@ -107,8 +107,8 @@ mod tests {
             (json!({}), "a1", None, None),
             (json!({"encryption": {"identitySecret": "s"}}), "a1", None, None),
             (json!({}), "b2", None, Some("s-of-b2")),
-            (json!({"store": {"s3": {"bucket": "other"}}}), "a1", None, Some("s-store-")),
-            (json!({"encryption": {"recipients": ["age1new"]}}), "a1", None, Some("s-store-")),
+            (json!({"store": {"s3": {"bucket": "other"}}}), "a1", None, Some("s-store-6b5a7708ea51")),
+            (json!({"encryption": {"recipients": ["age1new"]}}), "a1", None, Some("s-store-6b5a7708ea51")),
             (json!({"recorder": {}}), "a1", Some("2026-11-28T05:00:25Z"), None),
             (json!({"recorder": {}}), "a1", Some("2026-11-28T05:01:25Z"), Some("s-lost-1795842020")),
         ] {
@@ -119,8 +119,7 @@ mod tests {
                 recorder: Some(Ok(report)),
                 ..observed_at(&schedule, "2026-11-28T05:02:00Z", Vec::new())
             });
-            let name = created(&decision);
-            assert_eq!(name.as_ref().map(|name| &name[..expected.map_or(0, str::len)]), expected, "{spec} {id}");
+            assert_eq!(created(&decision).as_deref(), expected, "{spec} {id}");
             assert_eq!(decision.status.recovery_point.is_none(), expected.is_some(), "{spec} {id}");
         }
     }
