@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use quorate_consensus::Handle;
-use quorate_proto::takeover::{Server, Stage};
+use quorate_proto::takeover::Stage;
 
-/// Short, so that no etcd member joins and is swapped unnoticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Each attempt hashes the store on all members.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -14,11 +13,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub async fn finalize_unless_etcd_joins(raft: Handle) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let status = raft.engine().takeover_status(&raft);
-        if status.stage() == Stage::Native || status.members.iter().any(|member| member.server() == Server::Etcd) {
+        let stage = raft.engine().takeover_status(&raft).stage();
+        if stage == Stage::Native || raft.engine().has_met_etcd() {
             return;
         }
-        if status.stage() == Stage::Ready
+        if stage == Stage::Ready
             && let Err(reason) = finalize(&raft).await
         {
             tracing::warn!(reason, "can't finalize the restored cluster yet");

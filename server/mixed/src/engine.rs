@@ -205,6 +205,10 @@ impl Engine for MixedEngine {
         StatusResponse { member_id, stage: stage(&members).into(), etcd_version, members, comparison }
     }
 
+    fn has_met_etcd(&self) -> bool {
+        self.transport.has_met_etcd()
+    }
+
     fn takeover_warnings(&self) -> Vec<String> {
         let summary = self.summary.borrow();
         let mislisted = summary.mislisted.iter().map(|id| {

@@ -85,6 +85,9 @@ pub trait Engine: Any + Send + Sync {
 
     fn takeover_status(&self, raft: &Handle) -> StatusResponse;
 
+    /// Returns whether this engine has ever been connected to an etcd member, however briefly.
+    fn has_met_etcd(&self) -> bool;
+
     /// Returns what the administrator must fix during the takeover.
     fn takeover_warnings(&self) -> Vec<String>;
 

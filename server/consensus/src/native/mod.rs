@@ -109,6 +109,10 @@ impl Engine for Native {
         StatusResponse { member_id: self.local.identity.member_id, ..Default::default() }
     }
 
+    fn has_met_etcd(&self) -> bool {
+        false
+    }
+
     fn takeover_warnings(&self) -> Vec<String> {
         Vec::new()
     }

@@ -1,5 +1,7 @@
 //! This member's side of all connections.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use quorate_consensus::CLUSTER_ID_HEADER;
@@ -29,6 +31,8 @@ pub struct Local {
     pub refusal_warnings: Throttle,
     pub has_full_disk: watch::Sender<bool>,
     pub snapshot_pause: SnapshotPause,
+    /// Whether any connection has come from or led to an etcd member.
+    pub has_met_etcd: AtomicBool,
     /// Empty until this member has applied its own addition.
     urls: Mutex<String>,
 }
@@ -49,6 +53,7 @@ impl Local {
             refusal_warnings: Throttle::default(),
             has_full_disk: watch::Sender::new(false),
             snapshot_pause: SnapshotPause::default(),
+            has_met_etcd: AtomicBool::new(false),
             urls: Mutex::default(),
         }
     }
@@ -83,9 +88,12 @@ impl Local {
         if !self.is_own_cluster(headers) {
             return Err(Error::OtherCluster);
         }
-        let reported = header(headers, VERSION_HEADER);
+        let (is_quorate, reported) = (headers.contains_key(QUORATE_HEADER), header(headers, VERSION_HEADER));
         match EtcdVersion::parse(reported).filter(|version| version.is_supported()) {
-            Some(version) => Ok(Server { is_quorate: headers.contains_key(QUORATE_HEADER), version }),
+            Some(version) => {
+                self.has_met_etcd.fetch_or(!is_quorate, Ordering::SeqCst);
+                Ok(Server { is_quorate, version })
+            }
             None => Err(Error::Version(reported.to_owned())),
         }
     }

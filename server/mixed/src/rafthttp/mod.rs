@@ -167,6 +167,10 @@ impl Transport {
         self.0.peers.lock().iter().filter_map(|(id, peer)| Some((*id, peer.info()?))).collect()
     }
 
+    pub fn has_met_etcd(&self) -> bool {
+        self.0.local.has_met_etcd.load(Ordering::SeqCst)
+    }
+
     /// Ends all tasks and snapshot transfers. Streams end after their queued messages.
     pub fn stop(&self) {
         self.0.local.stop.cancel();
