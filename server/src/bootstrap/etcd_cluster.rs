@@ -1,4 +1,4 @@
-//! Decides whether an imported member joins a mixed cluster or a native one.
+//! Decides whether an imported or restored member joins a mixed cluster or a native one.
 //!
 //! One peer that uses rafthttp makes the member mixed. It becomes native only together with a quorum, and only if it
 //! finds no such peer. A rolling swap always leaves one running, but a restore doesn't. Each member uses one protocol,
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_backoff::Backoff;
 use quorate_config::{Config, Url};
-use quorate_consensus::transport::activity_log;
+use quorate_consensus::{self as consensus, transport::activity_log};
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
@@ -39,8 +39,10 @@ const STARTS_MIXED: &str = "starting a mixed cluster, because the absent members
 const STARTS_NATIVE: &str = "starting a native cluster without some members; they can only join with Quorate";
 const WAITS_FOR_ALL: &str = "waiting to import the snapshot of a mixed cluster until all members run Quorate, or one \
     runs etcd. If some are lost for good, restore the snapshot again without them in --initial-cluster";
+const WAITS_AFTER_RESTORE: &str = "waiting for a quorum of the restored members. If the others are lost for good, \
+    start this member with --force-new-cluster";
 
-/// The cluster of a data directory that is being imported.
+/// The cluster of a data directory that is being imported, or was restored.
 pub struct EtcdCluster<'a> {
     config: &'a Config,
     dial: Dialer,
@@ -98,6 +100,13 @@ impl<'a> EtcdCluster<'a> {
         Self { config, dial, identity, members: members.collect() }
     }
 
+    pub fn from_raft(config: &'a Config, dial: &Dialer, identity: Identity, members: Vec<consensus::Member>) -> Self {
+        let members = members.into_iter().map(|consensus::Member { id, peer_urls, is_learner }| {
+            (id, Member { id, peer_urls, is_learner, ..Member::default() })
+        });
+        Self::new(config, dial, identity, Cluster { members: members.collect(), ..Cluster::default() })
+    }
+
     fn peers(&self) -> PeerHttpClient<'_> {
         PeerHttpClient::new(self.config, &self.dial)
     }
@@ -114,9 +123,7 @@ impl<'a> EtcdCluster<'a> {
         let [warnings, timeout_warnings] = <[Throttle; 2]>::default();
         let was_mixed = source.restores_mixed_cluster()?;
         loop {
-            let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
-            // The protocols come second, because a mixed member that has just started looks ready too.
-            let protocols = self.protocols().await;
+            let (states, protocols) = self.probe().await;
             if let Some(state) = takeover(source, &protocols)? {
                 // The peer may have timed out first. If it runs etcd, that soon decides the mode.
                 let is_undecided = had_quorum && source.restores_etcd_snapshot()?;
@@ -151,11 +158,8 @@ impl<'a> EtcdCluster<'a> {
                 tracing::warn!(?peer_urls, "{}", if state.is_some() { STARTS_MIXED } else { STARTS_NATIVE });
                 return Ok(state.map_or(ImportMode::Native, ImportMode::Undecided));
             }
-            if let Some(PeerState::Foreign(other)) = states.iter().find(|state| matches!(state, PeerState::Foreign(_)))
-            {
-                if warnings.allows_about(*other) {
-                    activity_log::log_foreign_cluster(self.identity.cluster_id, *other);
-                }
+            if let Some(other) = foreign_cluster(&states) {
+                self.log_foreign_cluster(other, &warnings);
             } else if has_quorum && delay < Duration::MAX {
                 if timeout_warnings.allows() {
                     tracing::warn!(?peer_urls, timeout = ?delay, "{WAITS_FOR_OTHERS}");
@@ -165,6 +169,47 @@ impl<'a> EtcdCluster<'a> {
             }
             backoff.wait().await;
         }
+    }
+
+    /// Returns the state with which a member that was restored in Quorate's format enters a mixed cluster. It never
+    /// starts one, so it waits for no absent member once there is a quorum.
+    pub async fn follow_peers(&self) -> Option<TakeoverState> {
+        let (mut backoff, mut quorum_since, warnings) = (RETRY_BACKOFF, None, Throttle::default());
+        loop {
+            let (states, protocols) = self.probe().await;
+            if !protocols.is_empty() {
+                // A member that can't be mixed may still find a native quorum.
+                return protocols.takeover().unwrap_or_default();
+            }
+            let present = self.members.iter().zip(&states);
+            let present = present.filter(|(_, state)| matches!(state, PeerState::Ready | PeerState::Unidentified));
+            let present: Vec<u64> = present.map(|(member, _)| member.id).collect();
+            let has_quorum = ListedMember::are_quorum(&self.members, &present);
+            quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
+            let delay = if states.contains(&PeerState::Unidentified) { IDENTIFY_TIMEOUT } else { Duration::ZERO };
+            if quorum_since.is_some_and(|since| since.elapsed() >= delay) {
+                return None;
+            }
+            match foreign_cluster(&states) {
+                Some(other) => self.log_foreign_cluster(other, &warnings),
+                None if warnings.allows() => tracing::warn!("{WAITS_AFTER_RESTORE}"),
+                None => {}
+            }
+            backoff.wait().await;
+        }
+    }
+
+    fn log_foreign_cluster(&self, other: u64, warnings: &Throttle) {
+        if warnings.allows_about(other) {
+            activity_log::log_foreign_cluster(self.identity.cluster_id, other);
+        }
+    }
+
+    /// Returns the state of each member, and the protocols of those that run Raft.
+    async fn probe(&self) -> (Vec<PeerState>, PeerProtocols) {
+        let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
+        // The protocols come second, because a mixed member that has just started looks ready too.
+        (states, self.protocols().await)
     }
 
     /// Probes the peers. Also tries `--initial-cluster`, because the list in an etcd 3.4 database may be stale.
@@ -194,6 +239,10 @@ impl<'a> EtcdCluster<'a> {
             PeerState::Absent
         }
     }
+}
+
+fn foreign_cluster(states: &[PeerState]) -> Option<u64> {
+    states.iter().find_map(|state| if let PeerState::Foreign(id) = state { Some(*id) } else { None })
 }
 
 /// A snapshot that etcd has served doesn't show whether its cluster was mixed.

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use quorate_api::waiting::Waiting;
-use quorate_consensus::NO_MEMBER;
+use quorate_consensus::{self as consensus, NO_MEMBER};
 use quorate_format::go_size::format_size;
+use quorate_format::position::Position;
 use quorate_member::data_dir::database_to_import;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
@@ -35,7 +36,11 @@ pub async fn open(
         false => starting.await,
     };
     let opened = match started? {
-        StartOutcome::Member(opened) => *opened,
+        StartOutcome::Member(opened) if has_import => *opened,
+        StartOutcome::Member(opened) => {
+            follow_peers_after_restore(recovery, sockets, &opened).await?;
+            *opened
+        }
         StartOutcome::Empty => bootstrap_member(recovery, sockets, pod).await?,
         StartOutcome::Removed => return Ok(None),
     };
@@ -82,6 +87,29 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
         ImportMode::Mixed(state) | ImportMode::Undecided(state) => Some(state),
     })?;
     Ok(matches!(mode, ImportMode::Undecided(_)))
+}
+
+/// Lets a member that was restored in Quorate's format join peers that have started as a mixed cluster. Until its first
+/// entry, it has the same state as an imported member.
+async fn follow_peers_after_restore(
+    recovery: &Recovery<'_, Host<'_>>,
+    sockets: &Sockets,
+    OpenedMember { identity, wal, store, .. }: &OpenedMember,
+) -> Result<(), bootstrap::Error> {
+    let Recovery { config, data_dir, dial, host } = *recovery;
+    let Some((_, membership)) = store.membership() else { return Ok(()) };
+    let members = consensus::members_of(&membership).map_err(bootstrap::Error::Membership)?;
+    // A restore counts one entry per member.
+    let restored = Position::new(1, members.len() as u64);
+    let is_restored = members.len() > 1 && wal.purged() == restored && wal.last() == restored;
+    // A mixed member can't have a policy, because etcd ignores it.
+    if !is_restored || store.policy() != Arc::default() || data_dir.takeover()?.is_some() {
+        return Ok(());
+    }
+    let cluster = bootstrap::EtcdCluster::from_raft(config, dial, *identity, members);
+    let following = sockets.serve_peers_during(ProcessId::new(*identity), cluster.follow_peers());
+    let state = sockets.serve_if_slow(config, host.metrics, Waiting::Join, following).await;
+    Ok(data_dir.record_takeover(state)?)
 }
 
 /// Starts a new member for the first time.

@@ -133,6 +133,11 @@ impl Import {
         self.put_meta(meta::MEMBERSHIP, meta::encode_membership(self.metadata.applied, membership, self.policy));
     }
 
+    /// Returns the applied position, as far as the rows have set it.
+    pub fn applied(&self) -> Position {
+        self.metadata.applied
+    }
+
     pub fn set_mixed_rows(&mut self, rows: Vec<MixedRow>) {
         self.batch.others.extend(rows.into_iter().map(mixed::encode));
     }

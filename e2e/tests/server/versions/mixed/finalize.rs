@@ -100,8 +100,8 @@ async fn finalize_is_refused_while_one_member_is_behind_http1_proxy() {
     mixed.wait_for_stage(Stage::Native).await;
 }
 
-/// Restores a snapshot of the first member onto all three, and starts Quorate on the first two.
-async fn restore_onto_quorum(mixed: &mut Mixed) {
+/// Restores a snapshot of the first member onto all three. Returns their `--initial-cluster`.
+async fn restore(mixed: &mut Mixed, in_native_format: &[usize]) -> String {
     mixed.client(0).await.put("key", "value", None).await.unwrap();
     let file = mixed.cluster.dir().join("snapshot").display().to_string();
     mixed.etcdctl(0, &format!("snapshot save {file}")).await.success().unwrap();
@@ -111,13 +111,25 @@ async fn restore_onto_quorum(mixed: &mut Mixed) {
         let (name, dir, url) = (mixed.member(at).name(), mixed.member(at).data_dir(), mixed.member(at).peer_url());
         fs::remove_dir_all(&dir).unwrap();
         let restore = ["snapshot", "restore", &file, "--name", name, "--data-dir", dir.to_str().unwrap()];
-        let line = [&restore[..], &["--initial-cluster", &initial, "--initial-advertise-peer-urls", &url]].concat();
+        let mut line = [&restore[..], &["--initial-cluster", &initial, "--initial-advertise-peer-urls", &url]].concat();
+        line.extend(in_native_format.contains(&at).then_some("--native-format"));
         Ctl::etcdutl(Flavour::Quorate).unwrap().run(&line).await.unwrap().success().unwrap();
     }
+    initial
+}
+
+/// Starts Quorate, and waits until it logs `text`.
+async fn start_waiting(mixed: &mut Mixed, at: usize, initial: &str, text: &str) {
+    mixed.select(at, Flavour::Quorate);
+    mixed.cluster.member(at).start(initial).unwrap();
+    retry("a waiting member", async || (mixed.logged(at, text) > 0).then_some(()).ok_or(at)).await;
+}
+
+/// Restores all three members, and starts Quorate on the first two.
+async fn restore_onto_quorum(mixed: &mut Mixed, in_native_format: &[usize]) {
+    let initial = restore(mixed, in_native_format).await;
     for at in 0..2 {
-        mixed.select(at, Flavour::Quorate);
-        mixed.cluster.member(at).start(&initial).unwrap();
-        retry("a waiting member", async || (mixed.logged(at, "waiting to import") > 0).then_some(()).ok_or(at)).await;
+        start_waiting(mixed, at, &initial, "waiting to import").await;
     }
 }
 
@@ -132,7 +144,7 @@ async fn assert_restored(mixed: &mut Mixed, stage: Stage) {
 #[tokio::test]
 async fn restored_quorum_waits_for_member_that_runs_etcd() {
     let mut mixed = Mixed::start("3.7", 3, &[]).await;
-    restore_onto_quorum(&mut mixed).await;
+    restore_onto_quorum(&mut mixed, &[]).await;
     mixed.launch(&[2]).await;
     assert_restored(&mut mixed, Stage::Mixed).await;
 }
@@ -142,7 +154,7 @@ async fn restored_quorum_waits_for_member_that_runs_etcd() {
 async fn restored_quorum_of_mixed_cluster_waits_for_last_member_without_a_timeout() {
     let mut mixed = Mixed::start("3.5", 3, &[]).await;
     mixed.switch(&[0], Flavour::Quorate).await;
-    restore_onto_quorum(&mut mixed).await;
+    restore_onto_quorum(&mut mixed, &[]).await;
     // The warning is repeated every 30 s, and other restores wait 15 s.
     let has_waited = async || (mixed.logged(1, "snapshot of a mixed cluster") > 1).then_some(()).ok_or(());
     retry("the second warning", has_waited).await;
@@ -151,9 +163,9 @@ async fn restored_quorum_of_mixed_cluster_waits_for_last_member_without_a_timeou
 }
 
 /// Returns a quorum that serves without the third member.
-async fn restore_without_last_member(release: &'static str) -> Mixed {
+async fn restore_without_last_member(release: &'static str, in_native_format: &[usize]) -> Mixed {
     let mut mixed = Mixed::start(release, 3, &[]).await;
-    restore_onto_quorum(&mut mixed).await;
+    restore_onto_quorum(&mut mixed, in_native_format).await;
     mixed.cluster.member(0).ready().await.unwrap();
     mixed.cluster.member(1).ready().await.unwrap();
     assert_eq!((0..2).map(|at| mixed.logged(at, "starting a mixed cluster")).sum::<usize>(), 1, "one member chooses");
@@ -164,7 +176,7 @@ async fn restore_without_last_member(release: &'static str) -> Mixed {
 #[ignore = "needs tools, time"]
 async fn etcd_joins_restored_quorum_that_serves_already() {
     let join = async |release| {
-        let mut mixed = restore_without_last_member(release).await;
+        let mut mixed = restore_without_last_member(release, &[]).await;
         mixed.launch(&[2]).await;
         assert_restored(&mut mixed, Stage::Mixed).await;
         mixed.switch(&[2], Flavour::Quorate).await;
@@ -178,7 +190,7 @@ async fn etcd_joins_restored_quorum_that_serves_already() {
 #[ignore = "needs time"]
 async fn restored_quorum_finalizes_itself_once_last_member_runs_quorate_or_is_removed() {
     let finish = async |is_removed| {
-        let mut mixed = restore_without_last_member("3.7").await;
+        let mut mixed = restore_without_last_member("3.7", &[]).await;
         if is_removed {
             let mut client = mixed.client(0).await;
             let list = client.member_list().await.unwrap();
@@ -200,6 +212,42 @@ async fn restored_quorum_finalizes_itself_once_last_member_runs_quorate_or_is_re
 }
 
 #[tokio::test]
+#[ignore = "needs tools, time"]
+async fn late_member_in_native_format_joins_restored_quorum() {
+    let join = async |release| {
+        let mut mixed = restore_without_last_member(release, &[2]).await;
+        mixed.client(0).await.put("later", "value", None).await.unwrap();
+        mixed.select(2, Flavour::Quorate);
+        mixed.launch(&[2]).await;
+        assert_restored(&mut mixed, Stage::Native).await;
+        mixed.assert_agreement().await;
+    };
+    futures::future::join_all(["3.5", "3.6", "3.7"].map(join)).await;
+}
+
+#[tokio::test]
+async fn member_in_native_format_waits_for_a_quorum_and_adopts_its_protocol() {
+    let join = async |(flavour, in_native_format, stage)| {
+        let mut mixed = Mixed::start("3.7", 3, &[]).await;
+        let initial = restore(&mut mixed, in_native_format).await;
+        start_waiting(&mut mixed, 0, &initial, "waiting for a quorum of the restored members").await;
+        for at in 1..3 {
+            mixed.select(at, flavour);
+            mixed.launch(&[at]).await;
+            mixed.cluster.member(at).ready().await.unwrap();
+        }
+        assert_restored(&mut mixed, stage).await;
+        mixed.assert_agreement().await;
+    };
+    let cases = [
+        (Flavour::Upstream, &[0][..], Stage::Mixed),
+        (Flavour::Quorate, &[0], Stage::Native),
+        (Flavour::Quorate, &[0, 1, 2], Stage::Native),
+    ];
+    futures::future::join_all(cases.map(join)).await;
+}
+
+#[tokio::test]
 #[ignore = "needs time"]
 async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
     let mut mixed = Mixed::start("3.7", 3, &[]).await;
@@ -207,7 +255,7 @@ async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
     mixed.wait_for_stage(Stage::Ready).await;
     retry("the finalization", async || mixed.etcdctl(0, "takeover finalize").await.success()).await;
     mixed.wait_for_stage(Stage::Native).await;
-    restore_onto_quorum(&mut mixed).await;
+    restore_onto_quorum(&mut mixed, &[]).await;
     mixed.cluster.member(0).ready().await.unwrap();
     mixed.cluster.member(1).ready().await.unwrap();
     let (status, late) = (mixed.etcdctl(0, "takeover status").await.success().unwrap(), mixed.member(2).name());
@@ -218,7 +266,7 @@ async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
 async fn mixed_cluster_that_is_restored_onto_quorate_only_is_native() {
     let mut mixed = Mixed::start("3.7", 3, &[]).await;
     mixed.switch(&[0], Flavour::Quorate).await;
-    restore_onto_quorum(&mut mixed).await;
+    restore_onto_quorum(&mut mixed, &[]).await;
     mixed.select(2, Flavour::Quorate);
     mixed.launch(&[2]).await;
     assert_restored(&mut mixed, Stage::Native).await;

@@ -10,6 +10,7 @@ use quorate_restore::database::Rows;
 use quorate_restore::store::Store;
 use quorate_store::repair::{BitFlip, VerifiedStore};
 use quorate_store::{Bucket, Import, Options};
+use quorate_takeover::MixedState;
 
 struct NewStore(Import);
 
@@ -48,6 +49,10 @@ impl Store for NewStore {
     fn finish(self: Box<Self>, membership: &[u8]) -> Result<(), Error> {
         let Self(mut import) = *self;
         import.set_membership(membership);
+        // The member may join a mixed cluster, whose v2 store has counted each entry of the restore.
+        let mut state = MixedState::default();
+        state.v2.index = import.applied().index;
+        import.set_mixed_rows(state.take_rows());
         import.finish().map(drop).map_err(store_error)
     }
 }
