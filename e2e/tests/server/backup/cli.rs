@@ -78,7 +78,7 @@ impl Fixture {
         recorder
     }
 
-    fn start_recorder(&self, flags: &str) -> Process {
+    pub(super) fn start_recorder(&self, flags: &str) -> Process {
         let mut command = Command::new(binaries::backup().unwrap());
         command.env_clear().args(self.args(&format!("record {flags}")));
         Process::start("recorder", command, &self.path("recorder.log")).unwrap()

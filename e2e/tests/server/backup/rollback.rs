@@ -1,5 +1,7 @@
 //! A cluster that goes back to an earlier revision keeps its ID, as after a recovery from quorum loss.
 
+use std::time::Duration;
+
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
@@ -9,7 +11,7 @@ use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
-use super::cli::{Fixture, WAIT_TIMEOUT};
+use super::cli::{Fixture, WAIT_TIMEOUT, target_flags, unstarted};
 use super::latest::{bootstrap, start_with};
 use super::undo::{contents, endpoints, write};
 use crate::recovery::data_loss::copy_dir;
@@ -21,9 +23,16 @@ struct Recorder {
 
 impl Recorder {
     async fn start(fixture: &Fixture, endpoints: &str) -> Self {
+        Self::start_until(fixture, endpoints, "watching").await
+    }
+
+    async fn start_until(fixture: &Fixture, endpoints: &str, logged: &str) -> Self {
         let port = Port::reserve().unwrap();
-        let flags = format!("{endpoints} --interval-ms=100 --listen={}", port.address());
-        Self { _process: fixture.record(&flags).await, port }
+        // An earlier recorder has logged the same.
+        std::fs::write(fixture.path("recorder.log"), "").unwrap();
+        let mut process = fixture.start_recorder(&format!("{endpoints} --interval-ms=100 --listen={}", port.address()));
+        process.wait_for_log(logged).await.unwrap();
+        Self { _process: process, port }
     }
 
     async fn until(&self, what: &str, is_true: impl Fn(&Value) -> bool) {
@@ -134,4 +143,58 @@ async fn recorder_that_was_cut_off_notices_a_backup_of_lost_writes() {
     link.heal();
     recorder.until("the need for a backup", |status| status["noBackupAt"].is_string()).await;
     fixture.fails("verify --latest", "ChangesMissing").await;
+}
+
+/// Returns a store with one backup and five abandoned writes after revision 2, and the cluster that has lost them.
+async fn rolled_back() -> (Fixture, Cluster) {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    write(&mut cluster.client().await.unwrap(), "common=1").await;
+    save_survivor(&fixture, &mut cluster).await;
+    let lost = write(&mut cluster.client().await.unwrap(), "lost=1 lost=2 lost=3 lost=4 lost=5").await;
+    Recorder::start(&fixture, &endpoints(&cluster)).await.reaches(lost).await;
+    roll_back(&fixture, &mut cluster).await;
+    (fixture, cluster)
+}
+
+#[tokio::test]
+async fn rollback_is_noticed_if_cluster_passes_the_recorded_revision_while_recorder_starts() {
+    let (fixture, cluster) = rolled_back().await;
+    let mut client = cluster.client().await.unwrap();
+    let link = Link::start(cluster.endpoints()[0].parse().unwrap()).await.unwrap();
+    // The writes overtake the recorder's second request for the revision.
+    link.delay(Duration::from_millis(400));
+    let flag = format!("--endpoints={}", link.url());
+    let recorder = Recorder::start_until(&fixture, &flag, "resuming the change log").await;
+    write(&mut client, "a=1 b=1 c=1 d=1 e=1 f=1").await;
+    link.delay(Duration::ZERO);
+
+    recorder.until("the need for a backup", |status| status["noBackupAt"].is_string()).await;
+    assert!(fixture.fails("verify --latest", "ChangesMissing").await.contains("went back"));
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    recorder.reaches(write(&mut client, "z=1").await).await;
+    let restored = bootstrap(&fixture).await.0;
+    assert_eq!(contents(&mut restored.client().await.unwrap()).await, contents(&mut client).await);
+}
+
+#[tokio::test]
+async fn restore_warns_only_of_the_history_that_it_restores() {
+    let (fixture, cluster) = rolled_back().await;
+    let warning = async |choice: &str| {
+        let report = fixture.succeeds(&format!("restore {choice} {}", target_flags(&unstarted()))).await;
+        report["restored"]["warning"].as_str().unwrap_or_default().to_owned()
+    };
+    let recorder = Recorder::start(&fixture, &endpoints(&cluster)).await;
+    recorder.until("the need for a backup", |status| status["noBackupAt"].is_string()).await;
+    let at_rollback = warning("--at-revision=2").await;
+    assert!(at_rollback.contains("may have abandoned writes"), "{at_rollback}");
+
+    let mut client = cluster.client().await.unwrap();
+    recorder.reaches(write(&mut client, "a=1").await).await;
+    fixture.succeeds(&format!("take --id=second {}", endpoints(&cluster))).await;
+    assert_eq!(warning("--id=second").await, "");
+    let last = write(&mut client, "b=1").await;
+    recorder.reaches(last).await;
+    assert!(warning("--id=second").await.contains("left out (1 revision,"));
+    assert_eq!(warning(&format!("--at-revision={last}")).await, "");
 }
