@@ -167,6 +167,13 @@ fn without_view(world: &World, failure: &ProbeFailure) -> Decision {
     if let Some(decision) = quorum_loss::next(world, &failure.statuses) {
         return decision;
     }
+    // It may have served before `quota::fit_initial_data` restarted it.
+    if let [first] = &world.members[..]
+        && first.object.spec.begins == Begins::Forming
+        && pods::is_starting(world, first)
+    {
+        return scale_up::await_first_member(world, &why);
+    }
     if quorum_rules::is_operator_partitioned(world) {
         let message = format!(
             "the operator reaches no member{why}, but Kubernetes considers their pods ready, so they probably serve \

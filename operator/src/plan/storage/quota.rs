@@ -141,6 +141,11 @@ mod tests {
         status.cluster_id = Some("c1".to_owned());
         world.cluster.status = Some(status);
         assert!(matches!(fit_initial_data(&world).unwrap().step, Some(Step::DeletePod { .. })));
+
+        (world.etcd, world.members[0].pod) = (EtcdState::Unavailable(Default::default()), None);
+        assert_eq!(next(&world).summary.phase, Phase::Forming);
+        world.members[0].object.spec.begins = Begins::Joined;
+        assert_eq!(next(&world).summary.reason, Reason::QuorumLost);
     }
 
     #[test]
