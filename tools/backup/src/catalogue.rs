@@ -10,7 +10,7 @@ use object_store::{ObjectMeta, ObjectStore};
 use quorate_backup_report::Summary;
 use serde::Deserialize;
 
-use crate::changes::{ChunkName, HistoryId, Survey, access_names, access_path};
+use crate::changes::{ChunkName, HistoryId, Period, Survey, access_names, access_path};
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
 use crate::report::{Failure, Reason};
 use crate::retention::{self, Retention};
@@ -390,7 +390,7 @@ async fn delete_access_before(
     revision: i64,
     started: Timestamp,
 ) -> Result<(), Failure> {
-    let mut names = access_names(store, prefix).await?;
+    let mut names = access_names(store, prefix, Period::default()).await?;
     names.retain(|name| name.revision <= revision && name.unix_ms < started.as_millisecond());
     names.pop();
     let delete = |name| async move { store::delete(store, &access_path(prefix, &name)).await.map_err(Error::Store) };

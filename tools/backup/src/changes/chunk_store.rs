@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
-use object_store::{ObjectStore, ObjectStoreExt, path::Path};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, path::Path};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::survey::CLUSTERS_MAX;
 use super::{
-    ACCESS_FORMAT, AccessCheck, AccessName, AccessState, Chunk, ChunkError, ChunkName, HistoryId, RecoveryTarget,
-    StoredChunk, access,
+    ACCESS_FORMAT, AccessCheck, AccessName, AccessState, Chunk, ChunkError, ChunkName, HistoryId, Period,
+    RecoveryTarget, StoredChunk, access,
 };
 use crate::catalogue::modified;
 use crate::codec::{self, DecryptionKeys, Encoding};
@@ -239,23 +239,26 @@ impl ChunkStore {
     }
 
     pub async fn read(&self, name: &ChunkName) -> Result<Chunk, ChunkStoreError> {
-        let path = self.path(name);
-        let found = self.store.get(&path).await?;
-        if found.meta.size > CHUNK_BYTES_MAX {
+        self.read_object(name).await.map(|(chunk, _)| chunk)
+    }
+
+    async fn read_object(&self, name: &ChunkName) -> Result<(Chunk, ObjectMeta), ChunkStoreError> {
+        let found = self.store.get(&self.path(name)).await?;
+        let object = found.meta.clone();
+        if object.size > CHUNK_BYTES_MAX {
             return Err(ChunkStoreError::ChecksumMismatch(*name));
         }
         let bytes = found.bytes().await?;
         if !name.matches_checksum(&Sha256::digest(&bytes).into()) {
             return Err(ChunkStoreError::ChecksumMismatch(*name));
         }
-        Chunk::parse(self.unseal(name, &bytes)?).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
+        let chunk = Chunk::parse(self.unseal(name, &bytes)?);
+        Ok((chunk.map_err(|source| ChunkStoreError::Chunk { name: *name, source })?, object))
     }
 
     /// Returns the names of the access states of this [`Self::period`], oldest first.
     pub async fn access_names(&self) -> Result<Vec<AccessName>, ChunkStoreError> {
-        let (mut names, period) = (access_names(&*self.store, &self.prefix()).await?, self.period().await?);
-        names.retain(|name| period.contains(name.unix_ms));
-        Ok(names)
+        access_names(&*self.store, &self.prefix(), self.period().await?).await
     }
 
     pub async fn write_access(
@@ -283,14 +286,18 @@ impl ChunkStore {
         state.filter(|state| state.format <= ACCESS_FORMAT).ok_or(ChunkStoreError::Access(*name))
     }
 
-    /// Reads chunks in order, with prefetching.
+    /// Reads chunks in order, with prefetching. Returns `None` for those outside `period`.
     pub fn read_all(
         self,
         names: Vec<ChunkName>,
-    ) -> impl Stream<Item = Result<(ChunkName, Chunk), ChunkStoreError>> + Send {
+        period: Period,
+    ) -> impl Stream<Item = Result<Option<(ChunkName, Chunk)>, ChunkStoreError>> + Send {
         let fetches = stream::iter(names).map(move |name| {
             let chunk_store = self.clone();
-            async move { chunk_store.read(&name).await.map(|chunk| (name, chunk)) }
+            async move {
+                let (chunk, object) = chunk_store.read_object(&name).await?;
+                Ok(period.has_chunk(&chunk, &object).then_some((name, chunk)))
+            }
         });
         fetches.buffered(FETCHES_MAX)
     }
@@ -317,13 +324,18 @@ impl ChunkStore {
 }
 
 /// Lists the access states of the change log at `prefix`, oldest first.
-pub async fn access_names(store: &dyn ObjectStore, prefix: &str) -> Result<Vec<AccessName>, ChunkStoreError> {
+pub async fn access_names(
+    store: &dyn ObjectStore,
+    prefix: &str,
+    period: Period,
+) -> Result<Vec<AccessName>, ChunkStoreError> {
     let (mut listed, mut names) = (store.list(Some(&Path::from(format!("{prefix}/{}", layout::ACCESS)))), Vec::new());
     while let Some(object) = listed.try_next().await? {
         if names.len() == NAMES_MAX {
             return Err(ChunkStoreError::TooMany);
         }
-        names.extend(object.location.filename().and_then(AccessName::parse));
+        let name = object.location.filename().and_then(AccessName::parse);
+        names.extend(name.filter(|name| period.contains_stored(name.unix_ms, &object)));
     }
     names.sort_unstable();
     Ok(names)

@@ -99,12 +99,9 @@ impl Query {
         let chain_after = |revision| ChunkChain::new(chunk_store.cluster_id(), revision, None, target);
         let (mut chain, mut found) = (chain_after(after), VecDeque::new());
         let needed = names.iter().copied().filter(|name| target.may_need(name, after));
-        let mut chunks = pin!(chunk_store.clone().read_all(needed.collect()));
-        let period = chunk_store.period().await?;
-        while let Some((name, mut chunk)) = chunks.try_next().await? {
-            if !period.has_chunk(&chunk) {
-                continue;
-            }
+        let mut chunks = pin!(chunk_store.clone().read_all(needed.collect(), chunk_store.period().await?));
+        while let Some(read) = chunks.try_next().await? {
+            let Some((name, mut chunk)) = read else { continue };
             if chain.relevance(&name) == ChunkRelevance::AfterGap {
                 gaps.push((chain.reached().revision + 1, name.after));
                 chain = chain_after(name.after);

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
 
-use super::{Chunk, ChunkName, ChunkStore, ChunkStoreError, Log, Survey};
+use super::{Chunk, ChunkStore, ChunkStoreError, Log, StoredChunk, Survey};
 use crate::catalogue::{CLOCK_SKEW, modified};
 use crate::{layout, store};
 
@@ -57,8 +57,14 @@ impl Period {
             && self.until.is_none_or(|until| unix_ms < until.time.as_millisecond())
     }
 
-    pub fn has_chunk(self, chunk: &Chunk) -> bool {
-        chunk.watermarks.last().is_none_or(|watermark| self.contains(watermark.unix_ms))
+    /// Like [`Self::contains`], for the recorder's time in an object. It gets the same upper limit as a rollback's.
+    pub(super) fn contains_stored(self, unix_ms: i64, object: &ObjectMeta) -> bool {
+        let limit = modified(object).and_then(|stored| stored.checked_add(CLOCK_SKEW).ok());
+        self.contains(limit.map_or(unix_ms, |limit| unix_ms.min(limit.as_millisecond())))
+    }
+
+    pub(super) fn has_chunk(self, chunk: &Chunk, object: &ObjectMeta) -> bool {
+        chunk.watermarks.last().is_none_or(|watermark| self.contains_stored(watermark.unix_ms, object))
     }
 }
 
@@ -80,11 +86,11 @@ impl ChunkStore {
 
     /// Calls `each` with the chunks that were stored since the last rollback, in any order. In a copy of a store, that
     /// may leave out too many, so it only suits the recorder.
-    pub async fn for_each_current(&self, mut each: impl FnMut(ChunkName)) -> Result<(), ChunkStoreError> {
+    pub async fn for_each_current(&self, mut each: impl FnMut(StoredChunk)) -> Result<(), ChunkStoreError> {
         let rollback = self.period().await?.since;
         self.for_each_stored(|chunk, _| {
             if rollback.is_none_or(|rollback| chunk.stored >= rollback.stored) {
-                each(chunk.name);
+                each(chunk);
             }
         })
         .await
@@ -120,10 +126,13 @@ impl ChunkStore {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use jiff::ToSpan;
     use object_store::memory::InMemory;
 
+    use super::super::chunk::tests::chunk;
+    use super::super::{AccessCheck, AccessState, Watermark};
     use super::*;
 
     #[tokio::test]
@@ -138,5 +147,29 @@ mod tests {
         assert_eq!([middle.since, middle.until].map(|end| end.unwrap().revision), [5, 9]);
         assert_eq!([-3, -1, 1].map(|hours| middle.contains(at(hours).as_millisecond())), [false, true, false]);
         assert!(chunk_store.period().await.unwrap().contains(at(1).as_millisecond()));
+    }
+
+    #[tokio::test]
+    async fn objects_from_a_fast_clock_belong_to_the_period_in_which_they_were_stored() {
+        let chunk_store = ChunkStore::new(Arc::new(InMemory::new()), 7);
+        let ahead = Timestamp::now().checked_add(5.minutes()).unwrap();
+        let mut names = Vec::new();
+        for (revision, unix_ms) in [(9, ahead.as_millisecond() - 1), (6, ahead.as_millisecond() + 1)] {
+            let watermarks = vec![Watermark { revision, unix_ms }];
+            let (name, bytes) = chunk_store.encode(&Chunk { watermarks, ..chunk(revision - 1, revision) }).unwrap();
+            chunk_store.write(&name, bytes).await.unwrap();
+            let check = AccessCheck { fingerprint: 1, revision, unix_ms };
+            chunk_store.write_access(check, 1, &AccessState::default()).await.unwrap();
+            if names.is_empty() {
+                // The store's times are compared in milliseconds.
+                tokio::time::sleep(Duration::from_millis(2)).await;
+                chunk_store.write_rollback(ahead, 5).await.unwrap();
+            }
+            names.push(name);
+        }
+        let period = chunk_store.period().await.unwrap();
+        let read = chunk_store.clone().read_all(names, period).map_ok(|chunk| chunk.is_some());
+        assert_eq!(read.try_collect::<Vec<_>>().await.unwrap(), [false, true]);
+        assert!(matches!(chunk_store.access_names().await.unwrap()[..], [only] if only.revision == 6));
     }
 }

@@ -9,7 +9,7 @@ use object_store::path::Path;
 use tokio::time::{Instant, timeout};
 
 use super::status::{Gap, RecorderMonitor};
-use crate::changes::{ChunkName, ChunkStore, ChunkStoreError};
+use crate::changes::{ChunkName, ChunkStore, ChunkStoreError, StoredChunk};
 use crate::monitor::Monitor;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -66,13 +66,17 @@ fn recorded_revision(monitor: &RecorderMonitor) -> i64 {
 async fn check(chunk_store: &ChunkStore, monitor: &RecorderMonitor) -> Result<Option<Base>, ChunkStoreError> {
     let (started, recorded) = (Timestamp::now(), recorded_revision(monitor));
     let Some((revision, manifest)) = chunk_store.newest_backup().await? else {
-        let why = if chunk_store.period().await?.since.is_some() { NO_NEW_BACKUP } else { NO_BACKUP };
-        monitor.on_backup_search(Some((started, why)));
+        match chunk_store.period().await?.since {
+            // A backup wouldn't count yet.
+            Some(rollback) if started < rollback.time => {}
+            Some(_) => monitor.on_backup_search(Some((started, NO_NEW_BACKUP))),
+            None => monitor.on_backup_search(Some((started, NO_BACKUP))),
+        }
         return Ok(None);
     };
     let (mut ranges, mut first) = (Ranges::default(), None::<ChunkName>);
     if recorded > revision {
-        let listing = chunk_store.for_each_current(|name| {
+        let listing = chunk_store.for_each_current(|StoredChunk { name, .. }| {
             if name.last_complete() > revision.max(name.after) {
                 ranges.add(name.after, name.last_complete());
                 first = Some(first.map_or(name, |first| first.min(name)));
@@ -177,6 +181,16 @@ mod tests {
             catalogue::delete(&*checked.store, &backup.id).await.unwrap();
         }
         assert!(checked.lacks_backup().await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn backup_is_requested_only_after_the_time_of_a_rollback() {
+        for (seconds, expected) in [(50, false), (-1, true)] {
+            let checked = Checked::start();
+            let time = Timestamp::now() + jiff::SignedDuration::from_secs(seconds);
+            checked.chunk_store.write_rollback(time, 5).await.unwrap();
+            assert_eq!(checked.lacks_backup().await, expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

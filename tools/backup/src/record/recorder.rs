@@ -18,6 +18,7 @@ use super::resume::{self, StoreScan};
 use super::status::{Component, Gap, RecordedTo, RecorderMonitor};
 use super::upload_queue::{BYTES_MAX, PendingChunk, SHUTDOWN_TIMEOUT, UploadQueue};
 use super::watch::{Member, Watch};
+use crate::catalogue::CLOCK_SKEW;
 use crate::changes::{AccessCheck, Chunk, ChunkBuilder, ChunkStore, ChunkStoreError, WatchError, WatchStart};
 use crate::etcd::ClusterAccess;
 use crate::monitor::Monitor;
@@ -58,6 +59,8 @@ pub struct Recorder {
     cut_fingerprint: Option<u64>,
     /// Whether the cluster went back to an earlier revision, and the store doesn't say so yet.
     is_rolled_back: bool,
+    /// The latest possible watermark of a stored chunk that this recorder can't read.
+    unread_until: Timestamp,
     /// Round-robin index of the next endpoint to try.
     endpoint_index: usize,
     /// When the last chunk was cut. The first chunk is written even without changes, to show that a recorder is
@@ -85,6 +88,7 @@ impl Recorder {
             stop,
             builder: None,
             is_rolled_back: false,
+            unread_until: Timestamp::UNIX_EPOCH,
             endpoint_index: 0,
             last_cut: None,
         }
@@ -255,10 +259,14 @@ impl Recorder {
     async fn mark_rollback(&mut self, revision: i64) -> Result<(), Error> {
         // The watermarks of a busy cluster are ahead of the clock.
         let recorded_ms = self.builder.as_ref().map_or(0, ChunkBuilder::last_watermark_ms);
-        let time = Timestamp::now().max(Timestamp::from_millisecond(recorded_ms + 1).unwrap_or_default());
+        let recorded = Timestamp::from_millisecond(recorded_ms + 1).unwrap_or_default();
+        let time = Timestamp::now().max(recorded).max(self.unread_until);
         self.flush(FLUSH_TIMEOUT).await?;
         tokio::time::sleep(STORE_TIME_RESOLUTION).await;
         self.chunk_store.write_rollback(time, revision).await?;
+        // Until then, new users and backups would belong to the abandoned history.
+        let lead = time.duration_since(Timestamp::now()).min(CLOCK_SKEW);
+        tokio::time::sleep(lead.try_into().unwrap_or_default()).await;
         self.monitor.on_resumed(revision, RecordedTo { revision, time: None });
         (self.is_rolled_back, self.last_cut) = (false, None);
         self.access.iter_mut().for_each(AccessRecorder::on_rollback);
@@ -268,13 +276,20 @@ impl Recorder {
     /// Finds the end of the change log in the store. `backup` and `now` are the revisions of the newest backup and of
     /// the cluster.
     async fn resume_from_store(&mut self, backup: Option<i64>, now: i64) -> Result<ChunkBuilder, Error> {
-        let mut found = StoreScan::default();
-        self.chunk_store.for_each_current(|name| found.add(name)).await?;
+        let (mut found, mut stored) = (StoreScan::default(), Timestamp::UNIX_EPOCH);
+        let listing = self.chunk_store.for_each_current(|chunk| {
+            found.add(chunk.name);
+            stored = stored.max(chunk.stored);
+        });
+        listing.await?;
         let revision = found.resume_revision(backup, now);
         let chunk = match found.last {
             Some(name) => self.chunk_store.try_read(&name).await?,
             None => None,
         };
+        if chunk.is_none() {
+            self.unread_until = stored.min(Timestamp::now()) + CLOCK_SKEW;
+        }
         if let Some(access) = &mut self.access {
             access.last = access.last.or(chunk.as_ref().and_then(|chunk| chunk.access));
         }
@@ -424,9 +439,20 @@ mod tests {
         recorder.builder = Some(ChunkBuilder::new(7, WatchStart::default(), ahead_ms));
         let started = Instant::now();
         recorder.mark_rollback(5).await.unwrap();
-        assert!(started.elapsed() >= Duration::from_secs(1), "S3 would give it the time of the last chunk");
+        assert!(started.elapsed() > Duration::from_secs(30), "it waits for the store's next second, and for the mark");
         let period = recorder.chunk_store.period().await.unwrap();
         assert_eq!([ahead_ms, ahead_ms + 1].map(|unix_ms| period.contains(unix_ms)), [false, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rollback_follows_any_watermark_that_an_unreadable_chunk_may_have() {
+        let mut recorder = recorder(ChunkStore::new(Arc::new(InMemory::new()), 7));
+        let ahead_ms = Timestamp::now().as_millisecond() + 59_000;
+        let (name, _) = recorder.chunk_store.encode(&Chunk::default()).unwrap();
+        recorder.chunk_store.write(&name, "unreadable".into()).await.unwrap();
+        recorder.builder = Some(recorder.resume_from_store(None, 5).await.unwrap());
+        recorder.mark_rollback(5).await.unwrap();
+        assert!(!recorder.chunk_store.period().await.unwrap().contains(ahead_ms));
     }
 
     #[tokio::test]

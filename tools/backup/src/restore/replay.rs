@@ -98,15 +98,13 @@ impl Replay {
                 Ok(period) => period,
                 Err(error) => return drop(sender.send(Err(error)).await),
             };
-            let mut fetched = pin!(chunk_store.read_all(wanted.clone()).zip(futures::stream::iter(wanted)));
+            let mut fetched = pin!(chunk_store.read_all(wanted.clone(), period).zip(futures::stream::iter(wanted)));
             while let Some((chunk, name)) = fetched.next().await {
                 // The backup has the rows of this chunk, which may be from before a change of the recipients.
                 if name.last == revision && chunk.as_ref().is_err_and(|error| error.reason() == Reason::KeyMissing) {
                     continue;
                 }
-                if chunk.as_ref().is_ok_and(|(_, chunk)| !period.has_chunk(chunk)) {
-                    continue;
-                }
+                let Some(chunk) = chunk.transpose() else { continue };
                 if sender.send(chunk).await.is_err() {
                     break;
                 }
