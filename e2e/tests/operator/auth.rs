@@ -114,22 +114,28 @@ async fn plugin_acts_as_root(env: &OperatorEnv, cluster: &Value) {
     assert!(output.starts_with(&format!("{transferee} leads")), "{output}");
 }
 
-/// The members refuse a password of more than 72 bytes, both for the existing user `app` and for a new one.
-async fn refused_passwords_delay_no_revocation(env: &mut OperatorEnv, app: &Value) {
+/// The members refuse a password of more than 72 bytes, for the existing user `app` and for a new one, which has the
+/// name of a role.
+async fn refused_passwords_delay_no_revocation(env: &mut OperatorEnv) {
+    let user = |name: &str| json!({"name": name, "passwordSecret": {"name": "app-password"}, "roles": ["added"]});
+    let roles = |key: &str| json!([{"name": "added", "permissions": [{"access": "Read", "key": key}]}]);
+    let users = json!([user("app"), {"name": "robot", "roles": ["added"]}]);
+    env.patch_spec("sample", json!({"auth": {"roles": roles("old"), "users": users}})).await.unwrap();
+    until(env, "sample", "robot", &["get", "old"], |output| output.code == 0).await;
+
     set_password(env, "app-password", &"x".repeat(73)).await;
-    let added = json!({"name": "added", "passwordSecret": {"name": "app-password"}, "roles": ["app"]});
-    let roles = json!([{"name": "app", "permissions": [{"access": "ReadWrite", "prefix": "app/a"}]}]);
-    env.patch_spec("sample", json!({"auth": {"roles": roles, "users": [added, app]}})).await.unwrap();
+    let users = json!([user("added"), user("app")]);
+    env.patch_spec("sample", json!({"auth": {"roles": roles("new"), "users": users}})).await.unwrap();
     let refused = until_auth(env, "sample", "AuthRefused").await;
     assert!(condition_fields(&refused["status"], "AuthReady").2.contains("72"), "{refused:#}");
     let denied = |output: &Output| output.stderr.contains("permission denied");
-    until(env, "sample", "robot", &["get", "app/a"], denied).await;
-    until(env, "sample", "outsider", &["--user=app:two", "get", "shared"], denied).await;
-    assert_allowed(env, "sample", "outsider", &["--user=app:two", "get", "app/a"]).await;
+    until(env, "sample", "robot", &["get", "new"], denied).await;
+    until(env, "sample", "outsider", &["--user=app:two", "get", "old"], denied).await;
+    assert_allowed(env, "sample", "outsider", &["--user=app:two", "get", "new"]).await;
 
     set_password(env, "app-password", "three").await;
     until_auth(env, "sample", "AuthAsDeclared").await;
-    assert_allowed(env, "sample", "outsider", &["--user=added:three", "get", "app/a"]).await;
+    assert_allowed(env, "sample", "outsider", &["--user=added:three", "get", "new"]).await;
 }
 
 pub async fn clients_get_exactly_their_declared_permissions(env: &mut OperatorEnv) {
@@ -186,7 +192,7 @@ pub async fn clients_get_exactly_their_declared_permissions(env: &mut OperatorEn
     until_auth(env, "sample", "AuthAsDeclared").await;
     assert_denied(env, "sample", "late", &["get", "app/a"], "permission denied").await;
 
-    refused_passwords_delay_no_revocation(env, &by_password).await;
+    refused_passwords_delay_no_revocation(env).await;
 
     // The operator reverts manual changes to declared settings, but keeps users that were added manually.
     let by_hand = async |arguments: &[&str]| etcdctl::etcdctl_in(env, "sample", arguments).await;

@@ -69,15 +69,6 @@ impl Change {
         }
     }
 
-    /// Returns whether to skip this change after the members have refused another. Most go on, so that a bad password
-    /// delays no revocation.
-    pub fn is_blocked_by(&self, refused: &Self) -> bool {
-        let is_missing =
-            matches!(refused, Self::AddUser { .. } | Self::AddRole { .. }) && refused.account() == self.account();
-        // Enabling could lock out the refused account.
-        is_missing || *self == Self::Enable
-    }
-
     /// Returns the password that this change gives to `root`.
     pub fn root_password(&self) -> Option<&Plaintext> {
         match self {
@@ -564,19 +555,6 @@ mod tests {
         let change =
             Change::AddUser { user: "app".to_owned(), password: Some(Plaintext("secret".to_owned())), source: None };
         assert!(!format!("{change} {change:?}").contains("secret"));
-    }
-
-    #[test]
-    fn refusal_blocks_only_enabling_and_changes_of_an_account_that_does_not_exist() {
-        let (user, role, password) = (|| "app".to_owned(), || "old".to_owned(), Plaintext(String::new()));
-        let later =
-            [Change::RevokeRole { user: user(), role: role() }, Change::DeleteRole { role: role() }, Change::Enable];
-        for (refused, expected) in [
-            (Change::AddUser { user: user(), password: None, source: None }, [true, false, true]),
-            (Change::ChangePassword { user: user(), password, source: String::new() }, [false, false, true]),
-        ] {
-            assert_eq!(later.each_ref().map(|change| change.is_blocked_by(&refused)), expected, "{refused}");
-        }
     }
 
     #[test]
