@@ -167,13 +167,6 @@ fn without_view(world: &World, failure: &ProbeFailure) -> Decision {
     if let Some(decision) = quorum_loss::next(world, &failure.statuses) {
         return decision;
     }
-    // It may have served before `quota::fit_initial_data` restarted it.
-    if let [first] = &world.members[..]
-        && first.object.spec.begins == Begins::Forming
-        && pods::is_starting(world, first)
-    {
-        return scale_up::await_first_member(world, &why);
-    }
     if quorum_rules::is_operator_partitioned(world) {
         let message = format!(
             "the operator reaches no member{why}, but Kubernetes considers their pods ready, so they probably serve \
@@ -291,6 +284,13 @@ fn lost_quorum(world: &World, view: &ClusterView) -> Decision {
 
 /// Reports that the cluster is unavailable. `what` describes the probe result.
 fn without_quorum(world: &World, what: &str) -> Decision {
+    // It may have served before `quota::fit_initial_data` restarted it.
+    if let [first] = &world.members[..]
+        && first.object.spec.begins == Begins::Forming
+        && pods::is_starting(world, first)
+    {
+        return scale_up::await_first_member(world, &format!(" ({what})"));
+    }
     let (blockers, advice) = (blocked_reasons(world), advice::without_quorum(world));
     if let Some(reason) = rolling_update::planned_outage(world) {
         let message = format!(

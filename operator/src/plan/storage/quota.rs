@@ -141,11 +141,18 @@ mod tests {
         status.cluster_id = Some("c1".to_owned());
         world.cluster.status = Some(status);
         assert!(matches!(fit_initial_data(&world).unwrap().step, Some(Step::DeletePod { .. })));
+    }
 
-        (world.etcd, world.members[0].pod) = (EtcdState::Unavailable(Default::default()), None);
-        assert_eq!(next(&world).summary.phase, Phase::Forming);
-        world.members[0].object.spec.begins = Begins::Joined;
-        assert_eq!(next(&world).summary.reason, Reason::QuorumLost);
+    #[test]
+    fn restart_of_first_member_is_no_quorum_loss() {
+        let has_lost_quorum = |world: &World| next(world).summary.reason == Reason::QuorumLost;
+        let still_responds = With(|world| {
+            let id = view(world).entries[0].id;
+            view_mut(world).terminating.extend([id]);
+        });
+        for restart in [[PodTerminating(0), still_responds], [PodTerminating(0), NoQuorum], [NoPod(0), NoQuorum]] {
+            assert_blocked_by(has_lost_quorum, &[&[Voters(1)], &restart[..]].concat(), &[Forming(0)]);
+        }
     }
 
     #[test]
