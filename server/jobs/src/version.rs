@@ -20,21 +20,22 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Raises the cluster version to what all members support, and lowers it to the target of a downgrade.
 pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial: Dialer) {
-    let mut changes = raft.watch_status();
+    let (mut changes, mut has_proposed) = (raft.watch_status(), false);
     loop {
         changes.mark_unchanged();
         let state = VersionState::from_store(&store);
-        let may_change = state.may_change(server_versions::own(&raft));
+        let repeated = state.cluster.filter(|_| !has_proposed && !raft.capabilities().restored_cluster_version);
+        let may_change = repeated.is_some() || state.may_change(server_versions::own(&raft));
         let mut wait = if may_change { CHECK_INTERVAL } else { wakeups::next(SETTLED_INTERVAL) };
         if raft.is_leader() && may_change {
             let releases = server_versions::fetch_all(&raft, &dial).await;
-            match state.next(&releases, raft.capabilities().early_cluster_version) {
+            match state.next(&releases, raft.capabilities().early_cluster_version).or(repeated) {
                 Some(version) => match propose(&raft, version).await {
-                    Ok(()) => tracing::info!(
-                        cluster_version = version.to_string(),
-                        note = "set cluster version",
-                        "cluster version is updated"
-                    ),
+                    Ok(()) => {
+                        has_proposed = true;
+                        let cluster_version = version.to_string();
+                        tracing::info!(cluster_version, note = "set cluster version", "cluster version is updated");
+                    }
                     Err(consensus::Error::Stopped) => return,
                     Err(error) => tracing::debug!(%error, "the cluster version is not settled yet"),
                 },

@@ -39,6 +39,8 @@ pub struct MixedEngine {
     pub store: Store,
     pub wal: Wal,
     pub timing: Timing,
+    /// Whether the Raft log begins at a restored snapshot.
+    pub starts_at_restore: bool,
 }
 
 impl MixedEngine {
@@ -81,6 +83,7 @@ impl Engine for MixedEngine {
         Capabilities {
             etcd_version: Some(version),
             early_cluster_version: false,
+            restored_cluster_version: version.minor > 5 || !self.starts_at_restore,
             checks_at_apply: false,
             txn_range_checks: Rules::from(version).checks_txn_ranges(),
             // etcd's tokens have the index before that of their entry.

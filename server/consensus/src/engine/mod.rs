@@ -113,6 +113,8 @@ pub struct Capabilities {
     pub etcd_version: Option<EtcdVersion>,
     /// A new cluster may set its version before all members have reported theirs. etcd exits on one above its own.
     pub early_cluster_version: bool,
+    /// All members have the cluster version of a restored snapshot. etcd 3.5 has none until the leader sets it.
+    pub restored_cluster_version: bool,
     /// Applying an entry checks alarms and permissions by Quorate's rules, which are stricter than etcd's.
     pub checks_at_apply: bool,
     /// A range at a compacted or future revision fails its transaction, even if it isn't nested.
@@ -133,6 +135,7 @@ impl Capabilities {
     pub const ALL: Self = Self {
         etcd_version: None,
         early_cluster_version: true,
+        restored_cluster_version: true,
         checks_at_apply: true,
         txn_range_checks: true,
         token_index_lag: 0,

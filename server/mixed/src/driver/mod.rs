@@ -209,6 +209,8 @@ fn spawn(
         transport: transport.clone(),
         store: store.clone(),
         wal: storage.wal.clone(),
+        // The first leader has term 2.
+        starts_at_restore: storage.wal.purged().term == 1,
         timing,
     };
     let mut startup = Startup::new(options, storage.wal.clone(), store.clone());
