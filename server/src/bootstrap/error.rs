@@ -49,6 +49,11 @@ pub enum Error {
         urls.join(", ")
     )]
     PeersRunEtcd { urls: Vec<String>, obstacle: Obstacle },
+    #[error(
+        "the other members use etcd's peer protocol, which ignores the policy of the restored snapshot: restore this \
+         member again without --native-format"
+    )]
+    RestoredPolicy,
     #[error("the stored list of members is invalid")]
     Membership(#[source] consensus::MembershipError),
     #[error("failed to write the WAL")]

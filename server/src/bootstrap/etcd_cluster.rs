@@ -12,15 +12,15 @@ use quorate_consensus::{self as consensus, transport::activity_log};
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
-use quorate_member::takeover::{EtcdVersion, TakeoverState};
-use quorate_takeover::etcd::{Cluster, EtcdDir, Member, Release, members_in};
+use quorate_member::takeover::TakeoverState;
+use quorate_takeover::etcd::{Cluster, EtcdDir, Member, members_in};
 use quorate_telemetry::throttle::Throttle;
 use quorate_tls::net::dial::{Dialer, Resolution};
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
 use super::peers::{ListedMember, PeerHttpClient, parse_urls};
-use super::{Error, Obstacle, PeerProtocols, static_list};
+use super::{Error, Obstacle, PeerProtocols, Source, static_list};
 use crate::own_address;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
@@ -33,14 +33,13 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(15);
 const WAITS_FOR_QUORUM: &str = "waiting to import the data directory of etcd until a quorum of the members runs \
     Quorate, or one runs etcd; until then, etcd can start on it again. If the others are lost for good, start this \
     member with --force-new-cluster";
+const WAITS_FOR_RESTORED: &str = "waiting for the other restored members, to choose the peer protocol with them";
 const WAITS_FOR_OTHERS: &str = "waiting to import the data directory of etcd, because the other members may run etcd";
 const STARTS_MIXED: &str = "starting a mixed cluster, because the absent members may run etcd; it finalizes itself if \
     they run Quorate or are removed. If all running members restart before that, run `etcdctl takeover finalize`";
 const STARTS_NATIVE: &str = "starting a native cluster without some members; they can only join with Quorate";
 const WAITS_FOR_ALL: &str = "waiting to import the snapshot of a mixed cluster until all members run Quorate, or one \
     runs etcd. If some are lost for good, restore the snapshot again without them in --initial-cluster";
-const WAITS_AFTER_RESTORE: &str = "waiting for a quorum of the restored members. If the others are lost for good, \
-    start this member with --force-new-cluster";
 
 /// The cluster of a data directory that is being imported, or was restored.
 pub struct EtcdCluster<'a> {
@@ -56,6 +55,15 @@ pub enum ImportMode {
     Mixed(TakeoverState),
     /// Mixed, although no member is known to run etcd.
     Undecided(TakeoverState),
+}
+
+impl ImportMode {
+    pub fn takeover(&self) -> Option<TakeoverState> {
+        match *self {
+            Self::Native => None,
+            Self::Mixed(state) | Self::Undecided(state) => Some(state),
+        }
+    }
 }
 
 /// What a member's peer port shows.
@@ -113,18 +121,21 @@ impl<'a> EtcdCluster<'a> {
 
     /// Returns the state with which `source` enters a mixed cluster, if a peer uses rafthttp now.
     pub async fn find_takeover(&self, source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
-        takeover(source, &self.protocols().await)
+        Source::Etcd(source).takeover(&self.protocols().await)
     }
 
     /// Repeats [`EtcdCluster::find_takeover`]. Ends once a quorum of voters is native or also waits. After the
     /// restore of a mixed cluster, all members must wait, or one must be native.
-    pub async fn wait_for_peers(&self, source: &EtcdDir) -> Result<ImportMode, Error> {
+    pub async fn wait_for_peers(&self, source: Source<'_>) -> Result<ImportMode, Error> {
         let (mut backoff, mut quorum_since, mut had_quorum) = (RETRY_BACKOFF, None, false);
+        let mut chooser = u64::MAX;
         let [warnings, timeout_warnings] = <[Throttle; 2]>::default();
         let was_mixed = source.restores_mixed_cluster()?;
         loop {
-            let (states, protocols) = self.probe().await;
-            if let Some(state) = takeover(source, &protocols)? {
+            let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
+            // The protocols come second, because a mixed member that has just started looks ready too.
+            let protocols = self.protocols().await;
+            if let Some(state) = source.takeover(&protocols)? {
                 // The peer may have timed out first. If it runs etcd, that soon decides the mode.
                 let is_undecided = had_quorum && source.restores_etcd_snapshot()?;
                 return Ok(if is_undecided { ImportMode::Undecided(state) } else { ImportMode::Mixed(state) });
@@ -136,6 +147,11 @@ impl<'a> EtcdCluster<'a> {
             let ready = ready.filter(|(member, state)| **state == PeerState::Ready || is_native(member));
             let ready: Vec<u64> = ready.map(|(member, _)| member.id).collect();
             let has_quorum = ListedMember::are_quorum(&self.members, &ready);
+            // A late member may become the chooser. The others then wait anew, so that they don't choose with it.
+            let lowest = ready.iter().copied().min().unwrap_or(self.identity.member_id);
+            if lowest < chooser {
+                (chooser, quorum_since) = (lowest, None);
+            }
             quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
             had_quorum |= has_quorum;
             let delay = match protocols.is_empty() {
@@ -147,19 +163,25 @@ impl<'a> EtcdCluster<'a> {
             let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
             let peer_urls: Vec<_> = missing.flat_map(|member| &member.peer_urls).collect();
             // One member chooses and the others follow, because their directories may lead to different choices.
-            let own_delay =
-                delay.saturating_mul(if ready.iter().min() == Some(&self.identity.member_id) { 1 } else { 2 });
+            let own_delay = delay.saturating_mul(if lowest == self.identity.member_id { 1 } else { 2 });
             if quorum_since.is_some_and(|since| since.elapsed() >= own_delay) {
                 if delay.is_zero() {
                     return Ok(ImportMode::Native);
                 }
                 // Without an absent member, an unidentified one may have found all others waiting, and be native.
-                let state = undecided_takeover(source)?.filter(|_| states.contains(&PeerState::Absent));
+                let state = source.undecided_takeover()?.filter(|_| states.contains(&PeerState::Absent));
                 tracing::warn!(?peer_urls, "{}", if state.is_some() { STARTS_MIXED } else { STARTS_NATIVE });
                 return Ok(state.map_or(ImportMode::Native, ImportMode::Undecided));
             }
-            if let Some(other) = foreign_cluster(&states) {
-                self.log_foreign_cluster(other, &warnings);
+            if let Some(PeerState::Foreign(other)) = states.iter().find(|state| matches!(state, PeerState::Foreign(_)))
+            {
+                if warnings.allows_about(*other) {
+                    activity_log::log_foreign_cluster(self.identity.cluster_id, *other);
+                }
+            } else if matches!(source, Source::Native { .. }) {
+                if warnings.allows() {
+                    tracing::warn!(?peer_urls, "{WAITS_FOR_RESTORED}");
+                }
             } else if has_quorum && delay < Duration::MAX {
                 if timeout_warnings.allows() {
                     tracing::warn!(?peer_urls, timeout = ?delay, "{WAITS_FOR_OTHERS}");
@@ -169,47 +191,6 @@ impl<'a> EtcdCluster<'a> {
             }
             backoff.wait().await;
         }
-    }
-
-    /// Returns the state with which a member that was restored in Quorate's format enters a mixed cluster. It never
-    /// starts one, so it waits for no absent member once there is a quorum.
-    pub async fn follow_peers(&self) -> Option<TakeoverState> {
-        let (mut backoff, mut quorum_since, warnings) = (RETRY_BACKOFF, None, Throttle::default());
-        loop {
-            let (states, protocols) = self.probe().await;
-            if !protocols.is_empty() {
-                // A member that can't be mixed may still find a native quorum.
-                return protocols.takeover().unwrap_or_default();
-            }
-            let present = self.members.iter().zip(&states);
-            let present = present.filter(|(_, state)| matches!(state, PeerState::Ready | PeerState::Unidentified));
-            let present: Vec<u64> = present.map(|(member, _)| member.id).collect();
-            let has_quorum = ListedMember::are_quorum(&self.members, &present);
-            quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
-            let delay = if states.contains(&PeerState::Unidentified) { IDENTIFY_TIMEOUT } else { Duration::ZERO };
-            if quorum_since.is_some_and(|since| since.elapsed() >= delay) {
-                return None;
-            }
-            match foreign_cluster(&states) {
-                Some(other) => self.log_foreign_cluster(other, &warnings),
-                None if warnings.allows() => tracing::warn!("{WAITS_AFTER_RESTORE}"),
-                None => {}
-            }
-            backoff.wait().await;
-        }
-    }
-
-    fn log_foreign_cluster(&self, other: u64, warnings: &Throttle) {
-        if warnings.allows_about(other) {
-            activity_log::log_foreign_cluster(self.identity.cluster_id, other);
-        }
-    }
-
-    /// Returns the state of each member, and the protocols of those that run Raft.
-    async fn probe(&self) -> (Vec<PeerState>, PeerProtocols) {
-        let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
-        // The protocols come second, because a mixed member that has just started looks ready too.
-        (states, self.protocols().await)
     }
 
     /// Probes the peers. Also tries `--initial-cluster`, because the list in an etcd 3.4 database may be stale.
@@ -239,32 +220,4 @@ impl<'a> EtcdCluster<'a> {
             PeerState::Absent
         }
     }
-}
-
-fn foreign_cluster(states: &[PeerState]) -> Option<u64> {
-    states.iter().find_map(|state| if let PeerState::Foreign(id) = state { Some(*id) } else { None })
-}
-
-/// A snapshot that etcd has served doesn't show whether its cluster was mixed.
-fn undecided_takeover(source: &EtcdDir) -> Result<Option<TakeoverState>, Error> {
-    let is_from_etcd = source.restores_etcd_snapshot()?;
-    let release = source.release.filter(|release| is_from_etcd && *release >= Release::V3_5);
-    let etcd_version = release.and_then(|release| EtcdVersion::parse(&release.version()));
-    Ok(etcd_version.map(|etcd_version| TakeoverState { etcd_version, finalized: None }))
-}
-
-fn takeover(source: &EtcdDir, protocols: &PeerProtocols) -> Result<Option<TakeoverState>, Error> {
-    // The peers may all be newer, if this is the last member of a rolling upgrade.
-    if let Some(release) = source.release.filter(|release| *release < Release::V3_5) {
-        protocols.reject_rafthttp(Obstacle::Version(release.to_string()))?;
-    }
-    // `--discard-v2-keys` doesn't help, because the peers would keep them.
-    if let Some(found) = source.v2_keys().next() {
-        protocols.reject_rafthttp(Obstacle::V2Key(found.key.to_owned()))?;
-    }
-    let state = protocols.takeover()?;
-    if let Some(id) = state.and_then(|state| source.mismatches().first(state.etcd_version)) {
-        protocols.reject_rafthttp(Obstacle::MembersDiffer(id))?;
-    }
-    Ok(state)
 }

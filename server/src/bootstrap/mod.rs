@@ -10,6 +10,7 @@ mod initial_entry;
 mod join;
 mod peers;
 mod protocol;
+mod source;
 mod srv;
 pub mod static_list;
 
@@ -21,4 +22,5 @@ pub use import::prepare_import;
 pub use initial_entry::{ensure_first_entry, first_entry};
 pub use peers::{ListedMember, MemberList, PeerHttpClient, parse_urls};
 pub use protocol::{Obstacle, PeerProtocols};
+pub use source::Source;
 pub use static_list::{InitialCluster, Member};

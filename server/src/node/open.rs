@@ -16,7 +16,7 @@ use super::host::Host;
 use super::observers::StoreObserver;
 use super::sockets::Sockets;
 use super::statefulset::Pod;
-use crate::bootstrap::{self, ImportMode};
+use crate::bootstrap::{self, ImportMode, Source};
 use crate::recovery::{self, OpenedMember, Recovery, StartOutcome};
 
 /// Opens or creates the member's data. Returns `None` if it was removed from the cluster. Also returns whether it has
@@ -38,7 +38,7 @@ pub async fn open(
     let opened = match started? {
         StartOutcome::Member(opened) if has_import => *opened,
         StartOutcome::Member(opened) => {
-            follow_peers_after_restore(recovery, sockets, &opened).await?;
+            choose_protocol_after_restore(recovery, sockets, &opened).await?;
             *opened
         }
         StartOutcome::Empty => bootstrap_member(recovery, sockets, pod).await?,
@@ -80,18 +80,17 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
     let mode = match sockets.serve_peers_during(anonymous, cluster.find_takeover(source)).await? {
         Some(state) => ImportMode::Mixed(state),
         None if source.cluster().members.len() <= 1 => ImportMode::Native,
-        None => sockets.serve_peers_during(ProcessId::new(source.identity), cluster.wait_for_peers(source)).await?,
+        None => {
+            let waiting = cluster.wait_for_peers(Source::Etcd(source));
+            sockets.serve_peers_during(ProcessId::new(source.identity), waiting).await?
+        }
     };
-    import.complete(match mode {
-        ImportMode::Native => None,
-        ImportMode::Mixed(state) | ImportMode::Undecided(state) => Some(state),
-    })?;
+    import.complete(mode.takeover())?;
     Ok(matches!(mode, ImportMode::Undecided(_)))
 }
 
-/// Lets a member that was restored in Quorate's format join peers that have started as a mixed cluster. Until its first
-/// entry, it has the same state as an imported member.
-async fn follow_peers_after_restore(
+/// A member that was restored in Quorate's format waits for its peers like an imported one, until its first entry.
+async fn choose_protocol_after_restore(
     recovery: &Recovery<'_, Host<'_>>,
     sockets: &Sockets,
     OpenedMember { identity, wal, store, .. }: &OpenedMember,
@@ -102,14 +101,14 @@ async fn follow_peers_after_restore(
     // A restore counts one entry per member.
     let restored = Position::new(1, members.len() as u64);
     let is_restored = members.len() > 1 && wal.purged() == restored && wal.last() == restored;
-    // A mixed member can't have a policy, because etcd ignores it.
-    if !is_restored || store.policy() != Arc::default() || data_dir.takeover()?.is_some() {
+    if !is_restored || data_dir.takeover()?.is_some() {
         return Ok(());
     }
     let cluster = bootstrap::EtcdCluster::from_raft(config, dial, *identity, members);
-    let following = sockets.serve_peers_during(ProcessId::new(*identity), cluster.follow_peers());
-    let state = sockets.serve_if_slow(config, host.metrics, Waiting::Join, following).await;
-    Ok(data_dir.record_takeover(state)?)
+    let waiting = cluster.wait_for_peers(Source::Native { has_policy: store.policy() != Arc::default() });
+    let waiting = sockets.serve_peers_during(ProcessId::new(*identity), waiting);
+    let mode = sockets.serve_if_slow(config, host.metrics, Waiting::Join, waiting).await?;
+    Ok(data_dir.record_takeover(mode.takeover())?)
 }
 
 /// Starts a new member for the first time.

@@ -129,7 +129,8 @@ async fn start_waiting(mixed: &mut Mixed, at: usize, initial: &str, text: &str) 
 async fn restore_onto_quorum(mixed: &mut Mixed, in_native_format: &[usize]) {
     let initial = restore(mixed, in_native_format).await;
     for at in 0..2 {
-        start_waiting(mixed, at, &initial, "waiting to import").await;
+        let text = if in_native_format.contains(&at) { "waiting for the other restored" } else { "waiting to import" };
+        start_waiting(mixed, at, &initial, text).await;
     }
 }
 
@@ -179,6 +180,10 @@ async fn etcd_joins_restored_quorum_that_serves_already() {
         let mut mixed = restore_without_last_member(release, &[]).await;
         mixed.launch(&[2]).await;
         assert_restored(&mut mixed, Stage::Mixed).await;
+        // Patroni fails on `not_decided`.
+        let decided = format!(r#""etcdcluster":"{release}.0""#);
+        let version = async || mixed.member(2).get("/version").await.unwrap().1;
+        retry("the cluster version", async || version().await.contains(&decided).then_some(()).ok_or(release)).await;
         mixed.switch(&[2], Flavour::Quorate).await;
         mixed.assert_agreement().await;
         mixed.wait_for_stage(Stage::Ready).await;
@@ -226,35 +231,47 @@ async fn late_member_in_native_format_joins_restored_quorum() {
 }
 
 #[tokio::test]
-async fn member_in_native_format_waits_for_a_quorum_and_adopts_its_protocol() {
-    let join = async |(flavour, in_native_format, stage)| {
+async fn members_in_native_format_wait_for_the_last_one_and_adopt_its_protocol() {
+    let join = async |(in_native_format, last, stage): (&[usize], _, _)| {
         let mut mixed = Mixed::start("3.7", 3, &[]).await;
-        let initial = restore(&mut mixed, in_native_format).await;
-        start_waiting(&mut mixed, 0, &initial, "waiting for a quorum of the restored members").await;
-        for at in 1..3 {
-            mixed.select(at, flavour);
-            mixed.launch(&[at]).await;
-            mixed.cluster.member(at).ready().await.unwrap();
-        }
+        restore_onto_quorum(&mut mixed, in_native_format).await;
+        mixed.select(2, last);
+        mixed.launch(&[2]).await;
         assert_restored(&mut mixed, stage).await;
         mixed.assert_agreement().await;
     };
     let cases = [
-        (Flavour::Upstream, &[0][..], Stage::Mixed),
-        (Flavour::Quorate, &[0], Stage::Native),
-        (Flavour::Quorate, &[0, 1, 2], Stage::Native),
+        (&[0][..], Flavour::Upstream, Stage::Mixed),
+        (&[0, 1], Flavour::Upstream, Stage::Mixed),
+        (&[0], Flavour::Quorate, Stage::Native),
+        (&[0, 1, 2], Flavour::Quorate, Stage::Native),
     ];
     futures::future::join_all(cases.map(join)).await;
 }
 
 #[tokio::test]
-#[ignore = "needs time"]
-async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
+async fn member_in_native_format_with_a_policy_refuses_to_join_etcd() {
+    let mut mixed = finalized().await;
+    mixed.etcdctl(0, "quota set team/ --max-keys=1").await.success().unwrap();
+    let initial = restore(&mut mixed, &[0]).await;
+    mixed.select(1, Flavour::Upstream);
+    mixed.start_members(&[1]);
+    start_waiting(&mut mixed, 0, &initial, "again without --native-format").await;
+}
+
+async fn finalized() -> Mixed {
     let mut mixed = Mixed::start("3.7", 3, &[]).await;
     mixed.switch(&[0, 1, 2], Flavour::Quorate).await;
     mixed.wait_for_stage(Stage::Ready).await;
     retry("the finalization", async || mixed.etcdctl(0, "takeover finalize").await.success()).await;
     mixed.wait_for_stage(Stage::Native).await;
+    mixed
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
+    let mut mixed = finalized().await;
     restore_onto_quorum(&mut mixed, &[]).await;
     mixed.cluster.member(0).ready().await.unwrap();
     mixed.cluster.member(1).ready().await.unwrap();
