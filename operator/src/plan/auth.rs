@@ -69,6 +69,18 @@ impl Change {
         }
     }
 
+    /// Returns whether to skip this change after the members have refused another. Most go on, so that a bad password
+    /// delays no revocation.
+    pub fn is_blocked_by(&self, refused: &Self) -> bool {
+        match (self, refused) {
+            // That could lock out the refused account.
+            (Self::Enable, _) => true,
+            // Its error is the same as for an operator whose own user is missing, and would end the other changes.
+            (Self::GrantRole { user, .. }, Self::AddUser { user: missing, .. }) => user == missing,
+            _ => false,
+        }
+    }
+
     /// Returns the password that this change gives to `root`.
     pub fn root_password(&self) -> Option<&Plaintext> {
         match self {
@@ -555,6 +567,19 @@ mod tests {
         let change =
             Change::AddUser { user: "app".to_owned(), password: Some(Plaintext("secret".to_owned())), source: None };
         assert!(!format!("{change} {change:?}").contains("secret"));
+    }
+
+    #[test]
+    fn refusal_blocks_only_enabling_and_grants_to_a_user_that_does_not_exist() {
+        let (user, role, password) = (|| "app".to_owned(), || "app".to_owned(), Plaintext(String::new()));
+        let later =
+            [Change::GrantRole { user: user(), role: role() }, Change::DeleteRole { role: role() }, Change::Enable];
+        for (refused, expected) in [
+            (Change::AddUser { user: user(), password: None, source: None }, [true, false, true]),
+            (Change::ChangePassword { user: user(), password, source: String::new() }, [false, false, true]),
+        ] {
+            assert_eq!(later.each_ref().map(|change| change.is_blocked_by(&refused)), expected, "{refused}");
+        }
     }
 
     #[test]

@@ -331,10 +331,9 @@ impl AuthSync<'_> {
             // Only the roles tell whose quotas these are, and they are about to change.
             policy::manage_quotas(cluster, plan::user::abandoned_quotas(wanted, &found), self.context).await?;
         }
-        let (mut applied, mut first_refusal) = (Vec::new(), None);
+        let (mut applied, mut refused, mut first_refusal) = (Vec::new(), Vec::new(), None);
         for change in changes {
-            // Enabling could lock out a refused account. The rest goes on, so that a bad password delays no revocation.
-            if first_refusal.is_some() && change == Change::Enable {
+            if refused.iter().any(|other| change.is_blocked_by(other)) {
                 continue;
             }
             let result = self.apply_change(&change).await;
@@ -342,6 +341,7 @@ impl AuthSync<'_> {
             match result {
                 Err(SyncError::Etcd { error, account }) if error.is_refusal() => {
                     first_refusal.get_or_insert(SyncError::Etcd { error, account });
+                    refused.push(change);
                 }
                 Err(error) => return Err(error),
                 Ok(()) => {
