@@ -24,8 +24,11 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
     loop {
         changes.mark_unchanged();
         let state = VersionState::from_store(&store);
-        let repeated = state.cluster.filter(|_| !has_proposed && !raft.capabilities().restored_cluster_version);
-        let may_change = repeated.is_some() || state.may_change(server_versions::own(&raft));
+        let own = server_versions::own(&raft);
+        let must_repeat = !has_proposed && !raft.capabilities().restored_cluster_version;
+        // The snapshot may be from a later release, and etcd exits on a version above its own.
+        let repeated = state.cluster.filter(|_| must_repeat).map(|cluster| cluster.min(own));
+        let may_change = repeated.is_some() || state.may_change(own);
         let mut wait = if may_change { CHECK_INTERVAL } else { wakeups::next(SETTLED_INTERVAL) };
         if raft.is_leader() && may_change {
             let releases = server_versions::fetch_all(&raft, &dial).await;

@@ -180,10 +180,7 @@ async fn etcd_joins_restored_quorum_that_serves_already() {
         let mut mixed = restore_without_last_member(release, &[]).await;
         mixed.launch(&[2]).await;
         assert_restored(&mut mixed, Stage::Mixed).await;
-        // Patroni fails on `not_decided`.
-        let decided = format!(r#""etcdcluster":"{release}.0""#);
-        let version = async || mixed.member(2).get("/version").await.unwrap().1;
-        retry("the cluster version", async || version().await.contains(&decided).then_some(()).ok_or(release)).await;
+        assert_cluster_version(&mixed, release).await;
         mixed.switch(&[2], Flavour::Quorate).await;
         mixed.assert_agreement().await;
         mixed.wait_for_stage(Stage::Ready).await;
@@ -251,7 +248,7 @@ async fn members_in_native_format_wait_for_the_last_one_and_adopt_its_protocol()
 
 #[tokio::test]
 async fn member_in_native_format_with_a_policy_refuses_to_join_etcd() {
-    let mut mixed = finalized().await;
+    let mut mixed = finalized("3.7").await;
     mixed.etcdctl(0, "quota set team/ --max-keys=1").await.success().unwrap();
     let initial = restore(&mut mixed, &[0]).await;
     mixed.select(1, Flavour::Upstream);
@@ -259,8 +256,34 @@ async fn member_in_native_format_with_a_policy_refuses_to_join_etcd() {
     start_waiting(&mut mixed, 0, &initial, "again without --native-format").await;
 }
 
-async fn finalized() -> Mixed {
-    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn etcd_3_5_gets_its_own_cluster_version_after_restore_of_newer_snapshot() {
+    let mut mixed = finalized("3.5").await;
+    let is_newer = async || mixed.member(0).get("/version").await.unwrap().1.contains(r#""etcdcluster":"3.7.0""#);
+    retry("the newer version", async || is_newer().await.then_some(()).ok_or(())).await;
+    let initial = restore(&mut mixed, &[]).await;
+    start_waiting(&mut mixed, 0, &initial, "waiting to import").await;
+    for at in 1..3 {
+        mixed.select(at, Flavour::Upstream);
+        // So that Quorate leads.
+        mixed.cluster.member(at).flag("--election-timeout=30000");
+        mixed.cluster.member(at).flag("--initial-election-tick-advance=false");
+    }
+    mixed.launch(&[1, 2]).await;
+    assert_cluster_version(&mixed, "3.5").await;
+    assert_restored(&mut mixed, Stage::Mixed).await;
+}
+
+/// Patroni fails on `not_decided`.
+async fn assert_cluster_version(mixed: &Mixed, release: &str) {
+    let decided = format!(r#""etcdcluster":"{release}.0""#);
+    let version = async || mixed.member(2).get("/version").await.unwrap().1;
+    retry("the cluster version", async || version().await.contains(&decided).then_some(()).ok_or(release)).await;
+}
+
+async fn finalized(release: &'static str) -> Mixed {
+    let mut mixed = Mixed::start(release, 3, &[]).await;
     mixed.switch(&[0, 1, 2], Flavour::Quorate).await;
     mixed.wait_for_stage(Stage::Ready).await;
     retry("the finalization", async || mixed.etcdctl(0, "takeover finalize").await.success()).await;
@@ -271,7 +294,7 @@ async fn finalized() -> Mixed {
 #[tokio::test]
 #[ignore = "needs time"]
 async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
-    let mut mixed = finalized().await;
+    let mut mixed = finalized("3.7").await;
     restore_onto_quorum(&mut mixed, &[]).await;
     mixed.cluster.member(0).ready().await.unwrap();
     mixed.cluster.member(1).ready().await.unwrap();
