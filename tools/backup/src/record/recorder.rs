@@ -59,7 +59,7 @@ pub struct Recorder {
     cut_fingerprint: Option<u64>,
     /// Whether the cluster went back to an earlier revision, and the store doesn't say so yet.
     is_rolled_back: bool,
-    /// The latest possible watermark of a stored chunk that this recorder can't read.
+    /// Later than any watermark of a stored chunk that this recorder can't read.
     unread_until: Timestamp,
     /// Round-robin index of the next endpoint to try.
     endpoint_index: usize,
@@ -264,9 +264,7 @@ impl Recorder {
         self.flush(FLUSH_TIMEOUT).await?;
         tokio::time::sleep(STORE_TIME_RESOLUTION).await;
         self.chunk_store.write_rollback(time, revision).await?;
-        // Until then, new users and backups would belong to the abandoned history.
-        let lead = time.duration_since(Timestamp::now()).min(CLOCK_SKEW);
-        tokio::time::sleep(lead.try_into().unwrap_or_default()).await;
+        wait_for_rollback(time).await;
         self.monitor.on_resumed(revision, RecordedTo { revision, time: None });
         (self.is_rolled_back, self.last_cut) = (false, None);
         self.access.iter_mut().for_each(AccessRecorder::on_rollback);
@@ -276,6 +274,9 @@ impl Recorder {
     /// Finds the end of the change log in the store. `backup` and `now` are the revisions of the newest backup and of
     /// the cluster.
     async fn resume_from_store(&mut self, backup: Option<i64>, now: i64) -> Result<ChunkBuilder, Error> {
+        if let Some(rollback) = self.chunk_store.period().await?.since {
+            wait_for_rollback(rollback.time).await;
+        }
         let (mut found, mut stored) = (StoreScan::default(), Timestamp::UNIX_EPOCH);
         let listing = self.chunk_store.for_each_current(|chunk| {
             found.add(chunk.name);
@@ -288,7 +289,7 @@ impl Recorder {
             None => None,
         };
         if chunk.is_none() {
-            self.unread_until = stored.min(Timestamp::now()) + CLOCK_SKEW;
+            self.unread_until = stored.min(Timestamp::now()) + CLOCK_SKEW + Duration::from_millis(1);
         }
         if let Some(access) = &mut self.access {
             access.last = access.last.or(chunk.as_ref().and_then(|chunk| chunk.access));
@@ -405,6 +406,12 @@ impl Recorder {
     }
 }
 
+/// Until the time of a rollback, new changes, users and backups would belong to the abandoned history.
+async fn wait_for_rollback(time: Timestamp) {
+    let lead = time.duration_since(Timestamp::now()).min(CLOCK_SKEW);
+    tokio::time::sleep(lead.try_into().unwrap_or_default()).await;
+}
+
 async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -447,12 +454,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn rollback_follows_any_watermark_that_an_unreadable_chunk_may_have() {
         let mut recorder = recorder(ChunkStore::new(Arc::new(InMemory::new()), 7));
-        let ahead_ms = Timestamp::now().as_millisecond() + 59_000;
         let (name, _) = recorder.chunk_store.encode(&Chunk::default()).unwrap();
         recorder.chunk_store.write(&name, "unreadable".into()).await.unwrap();
         recorder.builder = Some(recorder.resume_from_store(None, 5).await.unwrap());
+        let mut limit = Timestamp::MAX;
+        recorder.chunk_store.for_each_current(|chunk| limit = chunk.stored + CLOCK_SKEW).await.unwrap();
+        assert!(recorder.unread_until > limit);
         recorder.mark_rollback(5).await.unwrap();
-        assert!(!recorder.chunk_store.period().await.unwrap().contains(ahead_ms));
+        assert!(!recorder.chunk_store.period().await.unwrap().contains(limit.as_millisecond() - 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restarted_recorder_waits_for_the_time_of_a_rollback() {
+        let (mut recorder, started) = (recorder(ChunkStore::new(Arc::new(InMemory::new()), 7)), Instant::now());
+        recorder.chunk_store.write_rollback(Timestamp::now() + Duration::from_secs(50), 5).await.unwrap();
+        recorder.resume_from_store(None, 5).await.unwrap();
+        assert!(started.elapsed() > Duration::from_secs(40));
     }
 
     #[tokio::test]
