@@ -79,6 +79,26 @@ enum PeerState {
     Foreign(u64),
 }
 
+/// Measures how long a quorum has been ready.
+#[derive(Default)]
+struct QuorumTimer {
+    since: Option<Instant>,
+    /// The lowest ID that was ever ready.
+    chooser: Option<u64>,
+}
+
+impl QuorumTimer {
+    /// Returns `None` without a quorum. Restarts when a late member becomes the chooser, because the others would else
+    /// time out together with it.
+    fn update(&mut self, has_quorum: bool, lowest_ready: u64) -> Option<Duration> {
+        if self.chooser.is_none_or(|chooser| lowest_ready < chooser) {
+            (self.chooser, self.since) = (Some(lowest_ready), None);
+        }
+        self.since = has_quorum.then(|| self.since.unwrap_or_else(Instant::now));
+        self.since.map(|since| since.elapsed())
+    }
+}
+
 /// Fails if the data directory is etcd's, and this member can't join its peers that run etcd. Changes nothing.
 pub async fn check_etcd_peers(config: &Config, dial: &Dialer) -> Result<(), Error> {
     let Some(database) = data_dir::database_to_import(&config.data_dir) else { return Ok(()) };
@@ -127,8 +147,7 @@ impl<'a> EtcdCluster<'a> {
     /// Repeats [`EtcdCluster::find_takeover`]. Ends once a quorum of voters is native or also waits. After the
     /// restore of a mixed cluster, all members must wait, or one must be native.
     pub async fn wait_for_peers(&self, source: Source<'_>) -> Result<ImportMode, Error> {
-        let (mut backoff, mut quorum_since, mut had_quorum) = (RETRY_BACKOFF, None, false);
-        let mut chooser = u64::MAX;
+        let (mut backoff, mut timer, mut had_quorum) = (RETRY_BACKOFF, QuorumTimer::default(), false);
         let [warnings, timeout_warnings] = <[Throttle; 2]>::default();
         let was_mixed = source.restores_mixed_cluster()?;
         loop {
@@ -147,12 +166,8 @@ impl<'a> EtcdCluster<'a> {
             let ready = ready.filter(|(member, state)| **state == PeerState::Ready || is_native(member));
             let ready: Vec<u64> = ready.map(|(member, _)| member.id).collect();
             let has_quorum = ListedMember::are_quorum(&self.members, &ready);
-            // A late member may become the chooser. The others then wait anew, so that they don't choose with it.
             let lowest = ready.iter().copied().min().unwrap_or(self.identity.member_id);
-            if lowest < chooser {
-                (chooser, quorum_since) = (lowest, None);
-            }
-            quorum_since = has_quorum.then(|| quorum_since.unwrap_or_else(Instant::now));
+            let waited = timer.update(has_quorum, lowest);
             had_quorum |= has_quorum;
             let delay = match protocols.is_empty() {
                 true if was_mixed && ready.len() < self.members.len() => Duration::MAX,
@@ -164,7 +179,7 @@ impl<'a> EtcdCluster<'a> {
             let peer_urls: Vec<_> = missing.flat_map(|member| &member.peer_urls).collect();
             // One member chooses and the others follow, because their directories may lead to different choices.
             let own_delay = delay.saturating_mul(if lowest == self.identity.member_id { 1 } else { 2 });
-            if quorum_since.is_some_and(|since| since.elapsed() >= own_delay) {
+            if waited.is_some_and(|waited| waited >= own_delay) {
                 if delay.is_zero() {
                     return Ok(ImportMode::Native);
                 }
@@ -218,6 +233,28 @@ impl<'a> EtcdCluster<'a> {
             PeerState::Unidentified
         } else {
             PeerState::Absent
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_restarts_with_the_quorum_and_once_for_each_lower_id() {
+        let mut timer = QuorumTimer::default();
+        for (has_quorum, lowest_ready, seconds) in [
+            (true, 5, Some(0)),
+            (true, 5, Some(1)),
+            (true, 3, Some(0)),
+            (true, 5, Some(1)),
+            (true, 3, Some(2)),
+            (false, 3, None),
+            (true, 3, Some(0)),
+        ] {
+            assert_eq!(timer.update(has_quorum, lowest_ready), seconds.map(Duration::from_secs));
+            tokio::time::advance(Duration::from_secs(1)).await;
         }
     }
 }
