@@ -28,7 +28,7 @@ pub struct Mutant {
 }
 
 impl Mutant {
-    /// Returns `None` if a part is missing.
+    /// Returns `None` if a part is missing, or the change begins within a method chain.
     pub fn parse(name: &str, text: &str) -> Option<Self> {
         let (header, change) = text.split_once("\n\n")?;
         let (source, change) = change.split_once('\n')?;
@@ -46,7 +46,7 @@ impl Mutant {
             part.push_str(text);
             part.push('\n');
         }
-        (!mutant.old.trim().is_empty()).then_some(mutant)
+        mutant.old.trim_start().starts_with(|first| first != '.').then_some(mutant)
     }
 
     /// Returns the byte range of the code to change, or `None` unless it matches exactly once.
@@ -96,6 +96,11 @@ mod tests {
         assert_eq!(locate("-second(1, 2)\n"), None, "it is there twice");
         assert_eq!(locate(" fn b() {\n-second(1, 2)\n ;"), Some("second(\n    1,\n    2\n)"));
         assert_eq!(locate("-third()\n"), None);
+    }
+
+    #[test]
+    fn change_within_method_chain_is_rejected() {
+        assert!(Mutant::parse("wrong", "It goes wrong.\n\na.rs\n-.old()\n+.new()\n").is_none());
     }
 
     #[test]
