@@ -154,8 +154,7 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
         }
         let stored_bytes = manifest.stored_bytes();
         manifest.parts = Vec::new();
-        let stored = modified(&object).and_then(|stored| stored.checked_add(CLOCK_SKEW).ok());
-        let time = stored.map_or(manifest.taken, |stored| stored.min(manifest.taken));
+        let time = time_limit(&object).map_or(manifest.taken, |limit| limit.min(manifest.taken));
         entries.push(Entry { manifest, stored_bytes, is_complete: false, time });
     }
     for entry in &mut entries {
@@ -172,6 +171,11 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
 
 pub(crate) fn modified(object: &ObjectMeta) -> Option<Timestamp> {
     Timestamp::from_millisecond(object.last_modified.timestamp_millis()).ok()
+}
+
+/// Returns the upper limit for a time in the object. A later one comes from a clock that was ahead.
+pub(crate) fn time_limit(object: &ObjectMeta) -> Option<Timestamp> {
+    modified(object)?.checked_add(CLOCK_SKEW).ok()
 }
 
 fn id_of_manifest(object: &ObjectMeta) -> Option<String> {

@@ -9,7 +9,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
 
 use super::{Chunk, ChunkStore, ChunkStoreError, Log, StoredChunk, Survey};
-use crate::catalogue::{CLOCK_SKEW, modified};
+use crate::catalogue::{CLOCK_SKEW, modified, time_limit};
 use crate::{layout, store};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ impl Rollback {
     fn parse(object: &ObjectMeta) -> Option<Self> {
         let ((unix_ms, revision), stored) = (object.location.filename()?.split_once('-')?, modified(object)?);
         // With a time from a clock that was ahead, no new backup would count.
-        let time = Timestamp::from_millisecond(unix_ms.parse().ok()?).ok()?.min(stored.checked_add(CLOCK_SKEW).ok()?);
+        let time = Timestamp::from_millisecond(unix_ms.parse().ok()?).ok()?.min(time_limit(object)?);
         Some(Self { time, revision: revision.parse().ok()?, stored })
     }
 }
@@ -59,8 +59,7 @@ impl Period {
 
     /// Like [`Self::contains`], for the recorder's time in an object. It gets the same upper limit as a rollback's.
     pub(super) fn contains_stored(self, unix_ms: i64, object: &ObjectMeta) -> bool {
-        let limit = modified(object).and_then(|stored| stored.checked_add(CLOCK_SKEW).ok());
-        self.contains(limit.map_or(unix_ms, |limit| unix_ms.min(limit.as_millisecond())))
+        self.contains(time_limit(object).map_or(unix_ms, |limit| unix_ms.min(limit.as_millisecond())))
     }
 
     pub(super) fn has_chunk(self, chunk: &Chunk, object: &ObjectMeta) -> bool {
