@@ -25,7 +25,7 @@ pub async fn monitor_cluster_version(raft: consensus::Handle, store: Store, dial
         changes.mark_unchanged();
         let state = VersionState::from_store(&store);
         let own = server_versions::own(&raft);
-        let must_repeat = !has_proposed && !raft.capabilities().restored_cluster_version;
+        let must_repeat = raft.is_leader() && !has_proposed && !raft.capabilities().restored_cluster_version;
         // The snapshot may be from a later release, and etcd exits on a version above its own.
         let repeated = state.cluster.filter(|_| must_repeat).map(|cluster| cluster.min(own));
         let may_change = repeated.is_some() || state.may_change(own);
