@@ -7,9 +7,6 @@ pub const MEMBER: &str = "member";
 /// the restore is incomplete, even if the WAL is already in place.
 pub const RESTORING: &str = "member.restoring";
 
-/// Marker file in [`MEMBER`] of a restored directory: Quorate, and not etcd, has served the snapshot.
-pub const QUORATE_SNAPSHOT: &str = "quorate-snapshot";
-
 /// File in [`MEMBER`] that holds the format version of the data directory, as a decimal number. A directory without it
 /// has version 1.
 pub const FORMAT: &str = "format";

@@ -9,7 +9,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
-use quorate_format::data_dir::{MEMBER, QUORATE_SNAPSHOT, RESTORING};
+use quorate_format::data_dir::{MEMBER, RESTORING};
+use quorate_format::origin::Origin;
 
 use crate::database::{self, Contents, RestoreStats};
 use crate::dir::sync;
@@ -83,13 +84,11 @@ impl<'a> Staging<'a> {
         contents: Contents<'_>,
         progress: &mut dyn FnMut(usize),
     ) -> Result<RestoreStats, Error> {
+        if cluster.members.len() > 1 {
+            Origin::of(snapshot)?.write(&self.member).map_err(Error::Publish)?;
+        }
         match self.format {
-            Format::Etcd => {
-                if cluster.members.len() > 1 && snapshot.is_from_writer() {
-                    fs::write(self.member.join(QUORATE_SNAPSHOT), "").map_err(Error::Publish)?;
-                }
-                database::write(snapshot, &self.snap.join("db"), Some(cluster), contents, progress)
-            }
+            Format::Etcd => database::write(snapshot, &self.snap.join("db"), Some(cluster), contents, progress),
             Format::Quorate(create_store) => {
                 let mut store = create_store(&self.member.join("store"))?;
                 let written = database::copy(snapshot, &mut *store, Some(cluster), contents, progress)?;

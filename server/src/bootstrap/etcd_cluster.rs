@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::{Config, Url};
 use quorate_consensus::{self as consensus, transport::activity_log};
+use quorate_format::origin::Origin;
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
@@ -38,7 +39,7 @@ const WAITS_FOR_OTHERS: &str = "waiting to import the data directory of etcd, be
 const STARTS_MIXED: &str = "starting a mixed cluster, because the absent members may run etcd; it finalizes itself if \
     they run Quorate or are removed. If all running members restart before that, run `etcdctl takeover finalize`";
 const STARTS_NATIVE: &str = "starting a native cluster without some members; they can only join with Quorate";
-const WAITS_FOR_ALL: &str = "waiting to import the snapshot of a mixed cluster until all members run Quorate, or one \
+const WAITS_FOR_ALL: &str = "waiting after the restore of a mixed cluster until all members run Quorate, or one \
     runs etcd. If some are lost for good, restore the snapshot again without them in --initial-cluster";
 
 /// The cluster of a data directory that is being imported, or was restored.
@@ -149,14 +150,19 @@ impl<'a> EtcdCluster<'a> {
     pub async fn wait_for_peers(&self, source: Source<'_>) -> Result<ImportMode, Error> {
         let (mut backoff, mut timer, mut had_quorum) = (RETRY_BACKOFF, QuorumTimer::default(), false);
         let [warnings, timeout_warnings] = <[Throttle; 2]>::default();
-        let was_mixed = source.restores_mixed_cluster()?;
+        let origin = source.origin()?;
+        let (was_mixed, may_have_been_mixed) = (origin == Some(Origin::Mixed), origin == Some(Origin::Etcd));
+        let (waits_for_quorum, waits_for_others) = match source {
+            Source::Etcd(_) => (WAITS_FOR_QUORUM, WAITS_FOR_OTHERS),
+            Source::Native { .. } => (WAITS_FOR_RESTORED, WAITS_FOR_RESTORED),
+        };
         loop {
             let states = futures::future::join_all(self.members.iter().map(|member| self.state_of(member))).await;
             // The protocols come second, because a mixed member that has just started looks ready too.
             let protocols = self.protocols().await;
             if let Some(state) = source.takeover(&protocols)? {
                 // The peer may have timed out first. If it runs etcd, that soon decides the mode.
-                let is_undecided = had_quorum && source.restores_etcd_snapshot()?;
+                let is_undecided = had_quorum && may_have_been_mixed;
                 return Ok(if is_undecided { ImportMode::Undecided(state) } else { ImportMode::Mixed(state) });
             }
             // Release 90d04af5 serves no process ID.
@@ -172,7 +178,7 @@ impl<'a> EtcdCluster<'a> {
             let delay = match protocols.is_empty() {
                 true if was_mixed && ready.len() < self.members.len() => Duration::MAX,
                 true if states.contains(&PeerState::Unidentified) => IDENTIFY_TIMEOUT,
-                true if states.contains(&PeerState::Absent) && !source.has_run() => RESTORE_TIMEOUT,
+                true if states.contains(&PeerState::Absent) && origin.is_some() => RESTORE_TIMEOUT,
                 _ => Duration::ZERO,
             };
             let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
@@ -184,7 +190,8 @@ impl<'a> EtcdCluster<'a> {
                     return Ok(ImportMode::Native);
                 }
                 // Without an absent member, an unidentified one may have found all others waiting, and be native.
-                let state = source.undecided_takeover()?.filter(|_| states.contains(&PeerState::Absent));
+                let state =
+                    source.own_takeover().filter(|_| may_have_been_mixed && states.contains(&PeerState::Absent));
                 tracing::warn!(?peer_urls, "{}", if state.is_some() { STARTS_MIXED } else { STARTS_NATIVE });
                 return Ok(state.map_or(ImportMode::Native, ImportMode::Undecided));
             }
@@ -193,16 +200,12 @@ impl<'a> EtcdCluster<'a> {
                 if warnings.allows_about(*other) {
                     activity_log::log_foreign_cluster(self.identity.cluster_id, *other);
                 }
-            } else if matches!(source, Source::Native { .. }) {
-                if warnings.allows() {
-                    tracing::warn!(?peer_urls, "{WAITS_FOR_RESTORED}");
-                }
             } else if has_quorum && delay < Duration::MAX {
                 if timeout_warnings.allows() {
-                    tracing::warn!(?peer_urls, timeout = ?delay, "{WAITS_FOR_OTHERS}");
+                    tracing::warn!(?peer_urls, timeout = ?delay, "{waits_for_others}");
                 }
             } else if warnings.allows() {
-                tracing::warn!(?peer_urls, "{}", if was_mixed { WAITS_FOR_ALL } else { WAITS_FOR_QUORUM });
+                tracing::warn!(?peer_urls, "{}", if was_mixed { WAITS_FOR_ALL } else { waits_for_quorum });
             }
             backoff.wait().await;
         }

@@ -1,5 +1,6 @@
 //! What the data of an imported or restored member tells about the peer protocol that it may use.
 
+use quorate_format::origin::Origin;
 use quorate_member::takeover::{EtcdVersion, TakeoverState};
 use quorate_takeover::etcd::{EtcdDir, Release};
 
@@ -8,39 +9,32 @@ use super::{Error, Obstacle, PeerProtocols};
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
     Etcd(&'a EtcdDir),
-    /// A snapshot that was restored in Quorate's format. Such a member joins a mixed cluster, but starts none.
+    /// A snapshot that was restored in Quorate's format.
     Native {
+        origin: Origin,
+        release: Option<Release>,
         has_policy: bool,
     },
 }
 
-impl<'a> Source<'a> {
-    fn etcd_dir(self) -> Option<&'a EtcdDir> {
+impl Source<'_> {
+    /// Returns the origin of the restored snapshot, or `None` if etcd has run on the data.
+    pub(super) fn origin(self) -> Result<Option<Origin>, Error> {
         match self {
-            Self::Etcd(dir) => Some(dir),
-            Self::Native { .. } => None,
+            Self::Etcd(dir) => Ok(dir.origin()?),
+            Self::Native { origin: Origin::Etcd, has_policy: true, .. } => Ok(Some(Origin::Native)),
+            Self::Native { origin, .. } => Ok(Some(origin)),
         }
     }
 
-    pub(super) fn has_run(self) -> bool {
-        self.etcd_dir().is_some_and(EtcdDir::has_run)
-    }
-
-    pub(super) fn restores_mixed_cluster(self) -> Result<bool, Error> {
-        Ok(self.etcd_dir().map_or(Ok(false), EtcdDir::restores_mixed_cluster)?)
-    }
-
-    pub(super) fn restores_etcd_snapshot(self) -> Result<bool, Error> {
-        Ok(self.etcd_dir().map_or(Ok(false), EtcdDir::restores_etcd_snapshot)?)
-    }
-
-    /// A snapshot that etcd has served doesn't show whether its cluster was mixed.
-    pub(super) fn undecided_takeover(self) -> Result<Option<TakeoverState>, Error> {
-        let is_from_etcd = self.restores_etcd_snapshot()?;
-        let release = self.etcd_dir().and_then(|dir| dir.release);
-        let release = release.filter(|release| is_from_etcd && *release >= Release::V3_5);
-        let etcd_version = release.and_then(|release| EtcdVersion::parse(&release.version()));
-        Ok(etcd_version.map(|etcd_version| TakeoverState { etcd_version, finalized: None }))
+    /// Returns the state with which the member starts a mixed cluster by itself, if the data allows one.
+    pub(super) fn own_takeover(self) -> Option<TakeoverState> {
+        let release = match self {
+            Self::Etcd(dir) => dir.release,
+            Self::Native { release, .. } => release,
+        };
+        let etcd_version = EtcdVersion::parse(&release.filter(|release| release.is_supported())?.version())?;
+        Some(TakeoverState { etcd_version, finalized: None })
     }
 
     /// Returns the state with which the member enters a mixed cluster, if a peer uses rafthttp.
@@ -49,7 +43,7 @@ impl<'a> Source<'a> {
             Self::Etcd(dir) => takeover_of_import(dir, protocols),
             // It has no etcd to go back to, so a member that was left behind must not stop it.
             Self::Native { .. } if protocols.native_urls().next().is_some() => Ok(None),
-            Self::Native { has_policy: true } if !protocols.is_empty() => Err(Error::RestoredPolicy),
+            Self::Native { has_policy: true, .. } if !protocols.is_empty() => Err(Error::RestoredPolicy),
             Self::Native { .. } => protocols.takeover(),
         }
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use quorate_api::waiting::Waiting;
 use quorate_consensus::{self as consensus, NO_MEMBER};
 use quorate_format::go_size::format_size;
+use quorate_format::origin::Origin;
 use quorate_format::position::Position;
+use quorate_format::version::Release;
 use quorate_member::data_dir::database_to_import;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
@@ -28,7 +30,8 @@ pub async fn open(
 ) -> Result<Option<(OpenedMember, bool)>, Error> {
     let Recovery { config, data_dir, host, .. } = *recovery;
     let has_import = database_to_import(&config.data_dir).is_some();
-    let is_undecided = sockets.serve_if_slow(config, host.metrics, Waiting::Import, import(recovery, sockets)).await?;
+    let mut is_undecided =
+        sockets.serve_if_slow(config, host.metrics, Waiting::Import, import(recovery, sockets)).await?;
     let starting = recovery.start();
     // A response during the import has ended a pod's startup probe, and this start reads all values.
     let started = match has_import {
@@ -38,7 +41,7 @@ pub async fn open(
     let opened = match started? {
         StartOutcome::Member(opened) if has_import => *opened,
         StartOutcome::Member(opened) => {
-            choose_protocol_after_restore(recovery, sockets, &opened).await?;
+            is_undecided = choose_protocol_after_restore(recovery, sockets, &opened).await?;
             *opened
         }
         StartOutcome::Empty => bootstrap_member(recovery, sockets, pod).await?,
@@ -90,25 +93,31 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
 }
 
 /// A member that was restored in Quorate's format waits for its peers like an imported one, until its first entry.
+/// Returns whether the protocol is still undecided.
 async fn choose_protocol_after_restore(
     recovery: &Recovery<'_, Host<'_>>,
     sockets: &Sockets,
     OpenedMember { identity, wal, store, .. }: &OpenedMember,
-) -> Result<(), bootstrap::Error> {
+) -> Result<bool, bootstrap::Error> {
     let Recovery { config, data_dir, dial, host } = *recovery;
-    let Some((_, membership)) = store.membership() else { return Ok(()) };
+    let Some((_, membership)) = store.membership() else { return Ok(false) };
     let members = consensus::members_of(&membership).map_err(bootstrap::Error::Membership)?;
     // A restore counts one entry per member.
     let restored = Position::new(1, members.len() as u64);
     let is_restored = members.len() > 1 && wal.purged() == restored && wal.last() == restored;
     if !is_restored || data_dir.takeover()?.is_some() {
-        return Ok(());
+        return Ok(false);
     }
     let cluster = bootstrap::EtcdCluster::from_raft(config, dial, *identity, members);
-    let waiting = cluster.wait_for_peers(Source::Native { has_policy: store.policy() != Arc::default() });
+    let waiting = cluster.wait_for_peers(Source::Native {
+        origin: Origin::read(data_dir.member()).unwrap_or(Origin::Native),
+        release: store.cluster_version().as_deref().and_then(Release::parse),
+        has_policy: store.policy() != Arc::default(),
+    });
     let waiting = sockets.serve_peers_during(ProcessId::new(*identity), waiting);
     let mode = sockets.serve_if_slow(config, host.metrics, Waiting::Join, waiting).await?;
-    Ok(data_dir.record_takeover(mode.takeover())?)
+    data_dir.record_takeover(mode.takeover())?;
+    Ok(matches!(mode, ImportMode::Undecided(_)))
 }
 
 /// Starts a new member for the first time.

@@ -55,6 +55,6 @@ pub use mixed::MixedRow;
 pub use observer::{Observer, OpCounts};
 pub use options::Options;
 pub use size::Size;
-pub use snapshot::export::{Bucket, ExportMeta, ExportView, MemberRows, POLICY_KEY, TAKEOVER_KEY};
+pub use snapshot::export::{Bucket, ExportMeta, ExportView, MemberRows, POLICY_KEY};
 pub use snapshot::import::{Import, ImportMeta, import};
 pub use snapshot::replace::PreparedSnapshot;

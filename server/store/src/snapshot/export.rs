@@ -22,8 +22,6 @@ pub const STORAGE_VERSION: &str = "3.7.0";
 
 /// Key of the policy in [`Bucket::Cluster`]. etcd keeps this row, but never reads it.
 pub const POLICY_KEY: &[u8] = b"quoratePolicy";
-/// The last key of [`Bucket::Cluster`] in a snapshot of a mixed cluster. etcd keeps this row too.
-pub const TAKEOVER_KEY: &[u8] = b"quorateTakeover";
 
 /// A bucket of etcd's database. The variants are sorted by the bucket's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

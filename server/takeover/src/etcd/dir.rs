@@ -1,6 +1,6 @@
 //! Recovers a member's state from etcd's files, whether etcd was stopped, killed or copied while it ran.
 
-use quorate_format::data_dir::QUORATE_SNAPSHOT;
+use quorate_format::origin::Origin;
 use quorate_format::position::Position;
 use quorate_format::wal::{ConfState, Entry, FRAME_OVERHEAD_BYTES_MAX, State};
 use quorate_member::identity::Identity;
@@ -28,8 +28,7 @@ pub struct EtcdDir {
     pub state: State,
     /// Whether a committed entry has removed this member.
     pub is_removed: bool,
-    /// Whether the restore that wrote the directory has recognized a snapshot of Quorate.
-    is_from_quorate: bool,
+    recorded_origin: Option<Origin>,
     pub(crate) database: Database,
     wal: EtcdWal,
     at_applied: Replay,
@@ -70,7 +69,7 @@ impl EtcdDir {
             last,
             state,
             is_removed,
-            is_from_quorate: layout.member().join(QUORATE_SNAPSHOT).exists(),
+            recorded_origin: Origin::read(&layout.member()),
             database,
             wal,
             at_applied,
@@ -105,14 +104,19 @@ impl EtcdDir {
         self.state.term > 1
     }
 
-    /// Returns whether this is a restored snapshot of a mixed cluster, on which etcd has never run.
-    pub fn restores_mixed_cluster(&self) -> Result<bool, Error> {
-        Ok(!self.has_run() && self.database.is_from_mixed_cluster()?)
-    }
-
-    /// Returns whether this may be a restored snapshot that etcd has served, on which etcd has never run.
-    pub fn restores_etcd_snapshot(&self) -> Result<bool, Error> {
-        Ok(!self.has_run() && !self.is_from_quorate && !self.database.has_policy()?)
+    /// Returns the origin of the restored snapshot, or `None` if etcd has run on the directory.
+    pub fn origin(&self) -> Result<Option<Origin>, Error> {
+        if self.has_run() {
+            return Ok(None);
+        }
+        // The rows count too, because etcd's restore records no origin.
+        Ok(Some(if self.database.is_from_mixed_cluster()? {
+            Origin::Mixed
+        } else if self.database.has_policy()? {
+            Origin::Native
+        } else {
+            self.recorded_origin.unwrap_or(Origin::Etcd)
+        }))
     }
 
     pub fn database_bytes(&self) -> u64 {

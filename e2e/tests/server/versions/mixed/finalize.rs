@@ -129,8 +129,8 @@ async fn start_waiting(mixed: &mut Mixed, at: usize, initial: &str, text: &str) 
 async fn restore_onto_quorum(mixed: &mut Mixed, in_native_format: &[usize]) {
     let initial = restore(mixed, in_native_format).await;
     for at in 0..2 {
-        let text = if in_native_format.contains(&at) { "waiting for the other restored" } else { "waiting to import" };
-        start_waiting(mixed, at, &initial, text).await;
+        // Each message of a waiting member names the absent ones.
+        start_waiting(mixed, at, &initial, r#""peer-urls""#).await;
     }
 }
 
@@ -153,14 +153,17 @@ async fn restored_quorum_waits_for_member_that_runs_etcd() {
 #[tokio::test]
 #[ignore = "needs tools, time"]
 async fn restored_quorum_of_mixed_cluster_waits_for_last_member_without_a_timeout() {
-    let mut mixed = Mixed::start("3.5", 3, &[]).await;
-    mixed.switch(&[0], Flavour::Quorate).await;
-    restore_onto_quorum(&mut mixed, &[]).await;
-    // The warning is repeated every 30 s, and other restores wait 15 s.
-    let has_waited = async || (mixed.logged(1, "snapshot of a mixed cluster") > 1).then_some(()).ok_or(());
-    retry("the second warning", has_waited).await;
-    mixed.launch(&[2]).await;
-    assert_restored(&mut mixed, Stage::Mixed).await;
+    let join = async |in_native_format| {
+        let mut mixed = Mixed::start("3.5", 3, &[]).await;
+        mixed.switch(&[0], Flavour::Quorate).await;
+        restore_onto_quorum(&mut mixed, in_native_format).await;
+        // The warning is repeated every 30 s, and other restores wait 15 s.
+        let has_waited = async || (mixed.logged(1, "restore of a mixed cluster") > 1).then_some(()).ok_or(());
+        retry("the second warning", has_waited).await;
+        mixed.launch(&[2]).await;
+        assert_restored(&mut mixed, Stage::Mixed).await;
+    };
+    futures::future::join_all([&[][..], &[0, 1]].map(join)).await;
 }
 
 /// Returns a quorum that serves without the third member.
@@ -176,8 +179,8 @@ async fn restore_without_last_member(release: &'static str, in_native_format: &[
 #[tokio::test]
 #[ignore = "needs tools, time"]
 async fn etcd_joins_restored_quorum_that_serves_already() {
-    let join = async |release| {
-        let mut mixed = restore_without_last_member(release, &[]).await;
+    let join = async |(release, in_native_format)| {
+        let mut mixed = restore_without_last_member(release, in_native_format).await;
         mixed.launch(&[2]).await;
         assert_restored(&mut mixed, Stage::Mixed).await;
         assert_cluster_version(&mixed, release).await;
@@ -185,14 +188,16 @@ async fn etcd_joins_restored_quorum_that_serves_already() {
         mixed.assert_agreement().await;
         mixed.wait_for_stage(Stage::Ready).await;
     };
-    futures::future::join_all(["3.5", "3.6", "3.7"].map(join)).await;
+    futures::future::join_all(["3.5", "3.6", "3.7"].map(|release| join((release, &[][..])))).await;
+    // Either member may have the lowest ID, and so choose the protocol.
+    futures::future::join_all([("3.5", &[0, 1][..]), ("3.6", &[0]), ("3.7", &[1])].map(join)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs time"]
 async fn restored_quorum_finalizes_itself_once_last_member_runs_quorate_or_is_removed() {
-    let finish = async |is_removed| {
-        let mut mixed = restore_without_last_member("3.7", &[]).await;
+    let finish = async |(is_removed, in_native_format)| {
+        let mut mixed = restore_without_last_member("3.7", in_native_format).await;
         if is_removed {
             let mut client = mixed.client(0).await;
             let list = client.member_list().await.unwrap();
@@ -210,7 +215,7 @@ async fn restored_quorum_finalizes_itself_once_last_member_runs_quorate_or_is_re
         mixed.wait_for_stage(Stage::Native).await;
         assert_eq!(mixed.client(1).await.get("key", None).await.unwrap().count(), 1);
     };
-    futures::future::join_all([false, true].map(finish)).await;
+    futures::future::join_all([(false, &[][..]), (true, &[]), (false, &[0, 1])].map(finish)).await;
 }
 
 #[tokio::test]
@@ -294,12 +299,15 @@ async fn finalized(release: &'static str) -> Mixed {
 #[tokio::test]
 #[ignore = "needs time"]
 async fn quorum_from_native_snapshot_is_native_and_names_absent_member() {
-    let mut mixed = finalized("3.7").await;
-    restore_onto_quorum(&mut mixed, &[]).await;
-    mixed.cluster.member(0).ready().await.unwrap();
-    mixed.cluster.member(1).ready().await.unwrap();
-    let (status, late) = (mixed.etcdctl(0, "takeover status").await.success().unwrap(), mixed.member(2).name());
-    assert!(status.contains("Stage: native") && status.contains(&format!("because etcd can't: {late}.")), "{status}");
+    let start = async |in_native_format| {
+        let mut mixed = finalized("3.7").await;
+        restore_onto_quorum(&mut mixed, in_native_format).await;
+        mixed.cluster.member(0).ready().await.unwrap();
+        mixed.cluster.member(1).ready().await.unwrap();
+        let (status, late) = (mixed.etcdctl(0, "takeover status").await.success().unwrap(), mixed.member(2).name());
+        assert!(status.contains("Stage: native") && status.contains(&format!("etcd can't: {late}.")), "{status}");
+    };
+    futures::future::join_all([&[][..], &[0, 1]].map(start)).await;
 }
 
 #[tokio::test]
