@@ -8,8 +8,8 @@ use crate::bbolt::{self, Reader};
 /// The last key of the bucket `cluster` in a snapshot of a mixed cluster. etcd keeps this row, but never reads it.
 pub const TAKEOVER_KEY: &[u8] = b"quorateTakeover";
 
-/// File in the member directory of a restored member.
-const FILE: &str = "snapshot-origin";
+/// File in the member directory of a restored member, until it has chosen its peer protocol.
+pub const FILE: &str = "snapshot-origin";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {

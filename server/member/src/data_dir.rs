@@ -10,6 +10,7 @@ use std::sync::Arc;
 use quorate_format::data_dir::{
     FORMAT, FORMAT_VERSION, FormatError, MEMBER, MIXED_FORMAT_VERSION, RESTORING, check_format,
 };
+use quorate_format::origin;
 use quorate_format::position::Position;
 use quorate_machine::disk::{Disk, RealDisk};
 use serde::de::DeserializeOwned;
@@ -389,6 +390,11 @@ impl DataDir {
             }
             None => Ok(()),
         }
+    }
+
+    /// Makes a restored member's choice of the peer protocol final.
+    pub fn clear_snapshot_origin(&self) -> Result<(), Error> {
+        if self.has(origin::FILE) { self.remove_marker(origin::FILE) } else { Ok(()) }
     }
 
     pub fn write_import_record(&self, content: &str) -> Result<(), Error> {

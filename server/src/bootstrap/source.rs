@@ -12,7 +12,7 @@ pub enum Source<'a> {
     /// A snapshot that was restored in Quorate's format.
     Native {
         origin: Origin,
-        release: Option<Release>,
+        cluster_version: Option<Release>,
         has_policy: bool,
     },
 }
@@ -29,11 +29,14 @@ impl Source<'_> {
 
     /// Returns the state with which the member starts a mixed cluster by itself, if the data allows one.
     pub(super) fn own_takeover(self) -> Option<TakeoverState> {
-        let release = match self {
-            Self::Etcd(dir) => dir.release,
-            Self::Native { release, .. } => release,
+        let cluster_version = match self {
+            Self::Etcd(dir) => dir.cluster_version,
+            Self::Native { cluster_version, .. } => cluster_version,
         };
-        let etcd_version = EtcdVersion::parse(&release.filter(|release| release.is_supported())?.version())?;
+        // A cluster has version 3.0 until its leader has reached all members. Every supported etcd can join one with
+        // the oldest version, and the members then follow its version.
+        let release = cluster_version.filter(|version| *version > Release::V3_0).unwrap_or(Release::V3_5);
+        let etcd_version = EtcdVersion::parse(&release.version()).filter(|version| version.is_supported())?;
         Some(TakeoverState { etcd_version, finalized: None })
     }
 

@@ -88,13 +88,19 @@ impl Database {
         Ok(Position::new(number(TERM)?, number(CONSISTENT_INDEX)?))
     }
 
+    pub fn cluster_version(&self) -> Result<Option<Release>, Error> {
+        self.version(Bucket::Cluster, CLUSTER_VERSION)
+    }
+
     /// Returns the release whose rules the cluster follows. `None` if it hasn't agreed on one yet.
     pub fn release(&self) -> Result<Option<Release>, Error> {
-        let parse = |value: Bytes| Release::parse(&String::from_utf8_lossy(&value));
-        let cluster = self.get(Bucket::Cluster, CLUSTER_VERSION)?.and_then(parse);
         // The storage version is only a fallback, because 3.5 keeps that of a restored snapshot.
-        let storage = self.get(Bucket::Meta, STORAGE_VERSION)?.and_then(parse);
-        Ok(cluster.filter(|release| *release > Release::V3_0).or(storage))
+        let storage = self.version(Bucket::Meta, STORAGE_VERSION)?;
+        Ok(self.cluster_version()?.filter(|release| *release > Release::V3_0).or(storage))
+    }
+
+    fn version(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Release>, Error> {
+        Ok(self.get(bucket, key)?.and_then(|value| Release::parse(&String::from_utf8_lossy(&value))))
     }
 
     pub fn cluster(&self) -> Result<Cluster, Error> {

@@ -21,6 +21,8 @@ pub struct EtcdDir {
     pub identity: Identity,
     /// `None` if the cluster hasn't agreed on a version yet.
     pub release: Option<Release>,
+    /// As the database has it, which is 3.0 before that agreement.
+    pub cluster_version: Option<Release>,
     /// The last entry that the database has.
     pub applied: Position,
     /// The last entry of the Raft log, committed or not.
@@ -65,6 +67,7 @@ impl EtcdDir {
         Ok(Self {
             identity,
             release,
+            cluster_version: database.cluster_version()?,
             applied,
             last,
             state,

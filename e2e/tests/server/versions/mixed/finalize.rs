@@ -107,9 +107,11 @@ async fn restore(mixed: &mut Mixed, in_native_format: &[usize]) -> String {
     mixed.etcdctl(0, &format!("snapshot save {file}")).await.success().unwrap();
     let initial = [0, 1, 2].map(|at| mixed.member(at).initial_entry()).join(",");
     for at in 0..3 {
-        mixed.kill(at);
+        if mixed.member(at).data_dir().exists() {
+            mixed.kill(at);
+            fs::remove_dir_all(mixed.member(at).data_dir()).unwrap();
+        }
         let (name, dir, url) = (mixed.member(at).name(), mixed.member(at).data_dir(), mixed.member(at).peer_url());
-        fs::remove_dir_all(&dir).unwrap();
         let restore = ["snapshot", "restore", &file, "--name", name, "--data-dir", dir.to_str().unwrap()];
         let mut line = [&restore[..], &["--initial-cluster", &initial, "--initial-advertise-peer-urls", &url]].concat();
         line.extend(in_native_format.contains(&at).then_some("--native-format"));
@@ -168,7 +170,10 @@ async fn restored_quorum_of_mixed_cluster_waits_for_last_member_without_a_timeou
 
 /// Returns a quorum that serves without the third member.
 async fn restore_without_last_member(release: &'static str, in_native_format: &[usize]) -> Mixed {
-    let mut mixed = Mixed::start(release, 3, &[]).await;
+    serve_restored_quorum(Mixed::start(release, 3, &[]).await, in_native_format).await
+}
+
+async fn serve_restored_quorum(mut mixed: Mixed, in_native_format: &[usize]) -> Mixed {
     restore_onto_quorum(&mut mixed, in_native_format).await;
     mixed.cluster.member(0).ready().await.unwrap();
     mixed.cluster.member(1).ready().await.unwrap();
@@ -191,6 +196,47 @@ async fn etcd_joins_restored_quorum_that_serves_already() {
     futures::future::join_all(["3.5", "3.6", "3.7"].map(|release| join((release, &[][..])))).await;
     // Either member may have the lowest ID, and so choose the protocol.
     futures::future::join_all([("3.5", &[0, 1][..]), ("3.6", &[0]), ("3.7", &[1])].map(join)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn etcd_joins_restored_quorum_whose_snapshot_has_no_cluster_version() {
+    let join = async |(release, in_native_format)| {
+        let mut mixed = Mixed::new(release, Cluster::builder(Flavour::Upstream, 3).prepare().unwrap());
+        // The version stays 3.0, because the last member doesn't start before the snapshot.
+        for at in 0..3 {
+            mixed.select(at, Flavour::Upstream);
+            mixed.ids.insert(at, 0);
+        }
+        mixed.launch(&[0, 1]).await;
+        let mut mixed = serve_restored_quorum(mixed, in_native_format).await;
+        mixed.launch(&[2]).await;
+        assert_restored(&mut mixed, Stage::Mixed).await;
+        assert_cluster_version(&mixed, release).await;
+    };
+    futures::future::join_all([("3.5", &[][..]), ("3.6", &[0, 1]), ("3.7", &[])].map(join)).await;
+}
+
+#[tokio::test]
+async fn restored_members_stay_native_if_they_are_killed_before_their_first_entry() {
+    let mut mixed = Mixed::start("3.7", 3, &[]).await;
+    let initial = restore(&mut mixed, &[0, 1, 2]).await;
+    for at in 0..3 {
+        mixed.select(at, Flavour::Quorate);
+        mixed.cluster.member(at).flag("--election-timeout=50000");
+        mixed.cluster.member(at).flag("--initial-election-tick-advance=false");
+        mixed.cluster.member(at).start(&initial).unwrap();
+    }
+    for at in 0..3 {
+        retry("the choice", async || (mixed.logged(at, "serving peer traffic") > 0).then_some(()).ok_or(at)).await;
+    }
+    for at in 0..3 {
+        mixed.kill(at);
+        mixed.cluster.member(at).flag("--election-timeout=1000");
+    }
+    mixed.launch(&[0, 1]).await;
+    let status = mixed.etcdctl(0, "takeover status").await.success().unwrap();
+    assert!(status.contains("Stage: native"), "{status}");
 }
 
 #[tokio::test]
