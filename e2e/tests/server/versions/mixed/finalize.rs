@@ -224,11 +224,11 @@ async fn restored_members_stay_native_if_they_are_killed_before_their_first_entr
     for at in 0..3 {
         mixed.select(at, Flavour::Quorate);
         mixed.cluster.member(at).flag("--election-timeout=50000");
-        mixed.cluster.member(at).flag("--initial-election-tick-advance=false");
         mixed.cluster.member(at).start(&initial).unwrap();
     }
     for at in 0..3 {
-        retry("the choice", async || (mixed.logged(at, "serving peer traffic") > 0).then_some(()).ok_or(at)).await;
+        // etcd has logged it once.
+        retry("the choice", async || (mixed.logged(at, "serving peer traffic") > 1).then_some(()).ok_or(at)).await;
     }
     for at in 0..3 {
         mixed.kill(at);
