@@ -2,8 +2,8 @@
 //!
 //! - The data directory ([`data_dir`]): [`wal`], [`bbolt`], and in these [`position`], [`revision`], [`contents`] and
 //!   [`protobuf`].
-//! - Other files ([`mod@file`]): snapshots, text files and private files. [`origin`]: who has served a snapshot.
-//!   [`exit`]: the reason in a server's termination log.
+//! - Other files ([`mod@file`]): snapshots and their origin, text files and private files. [`exit`]: the reason in a
+//!   server's termination log.
 //! - Text: [`go`] has the formats of Go's libraries, [`etcd_error`] the errors of etcd's API. [`secret`] redacts flags
 //!   and URLs.
 //! - Clusters: [`id`], [`host`], [`initial_cluster`] and [`version`]. [`hash_kv`]: the hash that members compare.
@@ -21,7 +21,6 @@ pub mod hash_kv;
 pub mod host;
 pub mod id;
 pub mod initial_cluster;
-pub mod origin;
 pub mod position;
 pub use file::private as private_file;
 pub mod protobuf;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::{MEMBER, RESTORING};
-use quorate_format::origin::Origin;
+use quorate_format::file::origin::Origin;
 
 use crate::database::{self, Contents, RestoreStats};
 use crate::dir::sync;

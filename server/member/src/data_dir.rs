@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_format::data_dir::{
     FORMAT, FORMAT_VERSION, FormatError, MEMBER, MIXED_FORMAT_VERSION, RESTORING, check_format,
 };
-use quorate_format::origin;
+use quorate_format::file::origin;
 use quorate_format::position::Position;
 use quorate_machine::disk::{Disk, RealDisk};
 use serde::de::DeserializeOwned;

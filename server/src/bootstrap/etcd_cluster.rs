@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::{Config, Url};
 use quorate_consensus::{self as consensus, transport::activity_log};
-use quorate_format::origin::Origin;
+use quorate_format::file::origin::Origin;
 use quorate_member::data_dir;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;

@@ -1,6 +1,6 @@
 //! What the data of an imported or restored member tells about the peer protocol that it may use.
 
-use quorate_format::origin::Origin;
+use quorate_format::file::origin::Origin;
 use quorate_member::takeover::{EtcdVersion, TakeoverState};
 use quorate_takeover::etcd::{EtcdDir, Release};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use quorate_api::waiting::Waiting;
 use quorate_consensus::{self as consensus, NO_MEMBER};
+use quorate_format::file::origin::Origin;
 use quorate_format::go_size::format_size;
-use quorate_format::origin::Origin;
 use quorate_format::position::Position;
 use quorate_format::version::Release;
 use quorate_member::data_dir::database_to_import;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_format::bbolt::{self, Reader, RowWriter};
-use quorate_format::origin::TAKEOVER_KEY;
+use quorate_format::file::origin::TAKEOVER_KEY;
 use quorate_format::position::Position;
 use quorate_store::auth::{ROOT, name};
 use quorate_store::{Bucket, MemberRows, POLICY_KEY};

@@ -1,6 +1,6 @@
 //! Recovers a member's state from etcd's files, whether etcd was stopped, killed or copied while it ran.
 
-use quorate_format::origin::Origin;
+use quorate_format::file::origin::Origin;
 use quorate_format::position::Position;
 use quorate_format::wal::{ConfState, Entry, FRAME_OVERHEAD_BYTES_MAX, State};
 use quorate_member::identity::Identity;
