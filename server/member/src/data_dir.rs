@@ -392,7 +392,6 @@ impl DataDir {
         }
     }
 
-    /// Makes a restored member's choice of the peer protocol final.
     pub fn clear_snapshot_origin(&self) -> Result<(), Error> {
         if self.has(origin::FILE) { self.remove_marker(origin::FILE) } else { Ok(()) }
     }

@@ -47,6 +47,8 @@ pub async fn open(
         StartOutcome::Empty => bootstrap_member(recovery, sockets, pod).await?,
         StartOutcome::Removed => return Ok(None),
     };
+    // From now on the member may vote for a native leader. So if it restarts before its first entry, it may still join
+    // a mixed cluster, but must not start one.
     data_dir.clear_snapshot_origin()?;
     // Best effort, because a member must start on a full disk.
     if let Err(error) = quorate_takeover::write_marker(data_dir) {
@@ -93,27 +95,25 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
     Ok(matches!(mode, ImportMode::Undecided(_)))
 }
 
-/// A member that was restored in Quorate's format waits for its peers like an imported one. Returns whether the
-/// protocol is still undecided.
+/// A member that was restored in Quorate's format waits for its peers like an imported one, until its first entry.
+/// Returns whether the protocol is still undecided.
 async fn choose_protocol_after_restore(
     recovery: &Recovery<'_, Host<'_>>,
     sockets: &Sockets,
     OpenedMember { identity, wal, store, .. }: &OpenedMember,
 ) -> Result<bool, bootstrap::Error> {
     let Recovery { config, data_dir, dial, host } = *recovery;
-    let Some((origin, (_, membership))) = Origin::read(data_dir.member()).zip(store.membership()) else {
-        return Ok(false);
-    };
+    let Some((_, membership)) = store.membership() else { return Ok(false) };
     let members = consensus::members_of(&membership).map_err(bootstrap::Error::Membership)?;
-    // An earlier release leaves the origin in place when it runs. A restore counts one entry per member.
+    // A restore counts one entry per member.
     let restored = Position::new(1, members.len() as u64);
-    let is_restored = wal.purged() == restored && wal.last() == restored;
+    let is_restored = members.len() > 1 && wal.purged() == restored && wal.last() == restored;
     if !is_restored || data_dir.takeover()?.is_some() {
         return Ok(false);
     }
     let cluster = bootstrap::EtcdCluster::from_raft(config, dial, *identity, members);
     let waiting = cluster.wait_for_peers(Source::Native {
-        origin,
+        origin: Origin::read(data_dir.member()).unwrap_or(Origin::Native),
         cluster_version: store.cluster_version().as_deref().and_then(Release::parse),
         has_policy: store.policy() != Arc::default(),
     });

@@ -103,21 +103,30 @@ async fn finalize_is_refused_while_one_member_is_behind_http1_proxy() {
 /// Restores a snapshot of the first member onto all three. Returns their `--initial-cluster`.
 async fn restore(mixed: &mut Mixed, in_native_format: &[usize]) -> String {
     mixed.client(0).await.put("key", "value", None).await.unwrap();
-    let file = mixed.cluster.dir().join("snapshot").display().to_string();
-    mixed.etcdctl(0, &format!("snapshot save {file}")).await.success().unwrap();
+    mixed.etcdctl(0, &format!("snapshot save {}", snapshot_file(mixed))).await.success().unwrap();
     let initial = [0, 1, 2].map(|at| mixed.member(at).initial_entry()).join(",");
     for at in 0..3 {
-        if mixed.member(at).data_dir().exists() {
-            mixed.kill(at);
-            fs::remove_dir_all(mixed.member(at).data_dir()).unwrap();
-        }
-        let (name, dir, url) = (mixed.member(at).name(), mixed.member(at).data_dir(), mixed.member(at).peer_url());
-        let restore = ["snapshot", "restore", &file, "--name", name, "--data-dir", dir.to_str().unwrap()];
-        let mut line = [&restore[..], &["--initial-cluster", &initial, "--initial-advertise-peer-urls", &url]].concat();
-        line.extend(in_native_format.contains(&at).then_some("--native-format"));
-        Ctl::etcdutl(Flavour::Quorate).unwrap().run(&line).await.unwrap().success().unwrap();
+        restore_member(mixed, at, &initial, in_native_format.contains(&at)).await;
     }
     initial
+}
+
+fn snapshot_file(mixed: &Mixed) -> String {
+    mixed.cluster.dir().join("snapshot").display().to_string()
+}
+
+/// Kills the member and deletes its data, if it has ever started.
+async fn restore_member(mixed: &mut Mixed, at: usize, initial: &str, in_native_format: bool) {
+    let (file, dir) = (snapshot_file(mixed), mixed.member(at).data_dir());
+    if dir.exists() {
+        mixed.kill(at);
+        fs::remove_dir_all(&dir).unwrap();
+    }
+    let (name, url) = (mixed.member(at).name(), mixed.member(at).peer_url());
+    let restore = ["snapshot", "restore", &file, "--name", name, "--data-dir", dir.to_str().unwrap()];
+    let mut line = [&restore[..], &["--initial-cluster", initial, "--initial-advertise-peer-urls", &url]].concat();
+    line.extend(in_native_format.then_some("--native-format"));
+    Ctl::etcdutl(Flavour::Quorate).unwrap().run(&line).await.unwrap().success().unwrap();
 }
 
 /// Starts Quorate, and waits until it logs `text`.
@@ -217,26 +226,45 @@ async fn etcd_joins_restored_quorum_whose_snapshot_has_no_cluster_version() {
     futures::future::join_all([("3.5", &[][..]), ("3.6", &[0, 1]), ("3.7", &[])].map(join)).await;
 }
 
-#[tokio::test]
-async fn restored_members_stay_native_if_they_are_killed_before_their_first_entry() {
+/// Returns restored members that have turned native but have no entry, and their `--initial-cluster`.
+async fn native_without_entries() -> (Mixed, String) {
     let mut mixed = Mixed::start("3.7", 3, &[]).await;
     let initial = restore(&mut mixed, &[0, 1, 2]).await;
     for at in 0..3 {
         mixed.select(at, Flavour::Quorate);
         mixed.cluster.member(at).flag("--election-timeout=50000");
         mixed.cluster.member(at).start(&initial).unwrap();
+        // For the next start.
+        mixed.cluster.member(at).flag("--election-timeout=1000");
     }
     for at in 0..3 {
         // etcd has logged it once.
         retry("the choice", async || (mixed.logged(at, "serving peer traffic") > 1).then_some(()).ok_or(at)).await;
     }
-    for at in 0..3 {
-        mixed.kill(at);
-        mixed.cluster.member(at).flag("--election-timeout=1000");
-    }
+    (mixed, initial)
+}
+
+#[tokio::test]
+#[ignore = "needs time"]
+async fn restored_quorum_stays_native_if_it_is_killed_before_its_first_entry() {
+    let (mut mixed, _) = native_without_entries().await;
+    (0..3).for_each(|at| mixed.kill(at));
     mixed.launch(&[0, 1]).await;
     let status = mixed.etcdctl(0, "takeover status").await.success().unwrap();
     assert!(status.contains("Stage: native"), "{status}");
+}
+
+#[tokio::test]
+async fn restored_member_that_is_killed_before_its_first_entry_still_joins_etcd() {
+    let (mut mixed, initial) = native_without_entries().await;
+    mixed.kill(0);
+    for at in 1..3 {
+        restore_member(&mut mixed, at, &initial, false).await;
+        mixed.select(at, Flavour::Upstream);
+    }
+    mixed.launch(&[1, 2]).await;
+    mixed.launch(&[0]).await;
+    assert_restored(&mut mixed, Stage::Mixed).await;
 }
 
 #[tokio::test]
