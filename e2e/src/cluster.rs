@@ -231,9 +231,9 @@ impl Cluster {
         }
     }
 
-    /// Waits until all running members have the same revision, and returns the HashKV of each member at that revision.
-    pub async fn hashes(&self) -> Result<Vec<u32>, Error> {
-        let revision = wait::until("equal revisions", AGREEMENT_TIMEOUT, async || {
+    /// Waits until all running members have the same revision, and returns it.
+    pub async fn common_revision(&self) -> Result<i64, Error> {
+        wait::until("equal revisions", AGREEMENT_TIMEOUT, async || {
             let mut revisions = Vec::new();
             for member in self.started() {
                 let status = member.client().await?.status().await.map_err(Error::client("status"))?;
@@ -245,7 +245,12 @@ impl Cluster {
                 _ => Check::Pending(format!("revisions: {revisions:?}")),
             })
         })
-        .await?;
+        .await
+    }
+
+    /// Returns the HashKV of each running member at the common revision.
+    pub async fn hashes(&self) -> Result<Vec<u32>, Error> {
+        let revision = self.common_revision().await?;
         let mut hashes = Vec::new();
         for member in self.started() {
             let hash = member.client().await?.hash_kv(revision).await.map_err(Error::client("hash_kv"))?;

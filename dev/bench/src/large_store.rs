@@ -78,7 +78,7 @@ async fn fill(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
     Ctl::new(tool("benchmark")?).timeout(STEP_TIMEOUT).run(&arguments).await?.success()?;
     let elapsed = start.elapsed().as_secs_f64();
     // Waits until all members have applied all keys, so that this work doesn't affect the next measurements.
-    cluster.hashes().await?;
+    cluster.common_revision().await?;
     Ok(elapsed)
 }
 

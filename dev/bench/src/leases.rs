@@ -67,7 +67,7 @@ async fn grant(cluster: &mut Cluster, leases: u32) -> Result<f64, Error> {
     fill::attach(&clients[0], ids).await?;
     let elapsed = start.elapsed().as_secs_f64();
     // Waits until all members have applied everything, so that this work doesn't affect the next measurements.
-    cluster.hashes().await?;
+    cluster.common_revision().await?;
     Ok(elapsed)
 }
 

@@ -87,7 +87,7 @@ async fn put_keys(cluster: &Cluster, keys: usize) -> Result<f64, Error> {
     };
     fill::put_small(&cluster.client().await?, keys, put).await?;
     // Waits until all members have applied all keys, so that this work doesn't affect the next measurements.
-    cluster.hashes().await?;
+    cluster.common_revision().await?;
     Ok(keys as f64)
 }
 
