@@ -154,6 +154,7 @@ fn recover(dir: &Path, options: &Options, is_live_copy: bool) -> Result<(Recover
         synced: SyncWatermark::open(disk, dir),
         purge_sequence: 0,
         purges: Default::default(),
+        is_removing: false,
     };
     writer.finish_recovery(scanned.size)?;
     Ok((recovered, shared, writer))

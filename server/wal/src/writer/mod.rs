@@ -1,8 +1,9 @@
-//! The WAL writer thread: group commit, segment rotation and purging.
+//! The WAL writer thread: group commit and segment rotation.
 
 pub(crate) mod completion;
 pub(crate) mod create;
 pub(crate) mod pipeline;
+mod purge;
 pub(crate) mod segment;
 pub(crate) mod synced;
 
@@ -14,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use pipeline::SegmentPipeline;
+use purge::Purge;
 use quorate_format::wal::{Encoder, FRAME_OVERHEAD_BYTES_MAX, Record, SegmentName, Snapshot};
 use quorate_machine::mark;
 use segment::TempSegment;
@@ -26,7 +28,7 @@ use super::error::WriteFailure;
 use super::options::Options;
 use super::recovery::replay::reset_conf_state;
 use super::shared::{Command, Shared, State};
-use super::summary::{self, Change, Summary};
+use super::summary::{Change, Summary};
 
 /// The single writer of the WAL. It does group commit: it encodes all queued commands into one buffer, writes and
 /// fsyncs it once, and runs the callbacks in order. Commands that arrive during the fsync form the next batch. There is
@@ -67,14 +69,8 @@ pub struct Writer {
     pub(super) purge_sequence: u64,
     /// The purges within the last [`Options::purge_delay`], oldest first.
     pub(super) purges: VecDeque<Purge>,
-}
-
-/// A durable purge whose segments aren't removed yet.
-pub(super) struct Purge {
-    at: Instant,
-    index: u64,
-    /// The segment with the purge's snapshot marker.
-    sequence: u64,
+    /// Whether a batch has interrupted the removal of purged segments.
+    pub(super) is_removing: bool,
 }
 
 /// The segment that is being written.
@@ -99,9 +95,6 @@ impl ActiveSegment {
 
 /// Durable entries stay cached for one to two of these intervals, unless newer entries evict them first.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Purged segments are kept only while this much can be written before the disk counts as full.
-const PURGE_DELAY_FREE_BYTES: u64 = 2 << 30;
 
 /// Maximum buffer capacity retained between batches.
 const MAX_RETAINED_BUFFER_BYTES: usize = 4 << 20;
@@ -142,10 +135,13 @@ impl Writer {
                 Step::Idle => self.wait(),
                 Step::Stopped => break,
             }
-            if last_eviction.elapsed() >= EVICTION_INTERVAL {
+            let is_eviction_due = last_eviction.elapsed() >= EVICTION_INTERVAL;
+            if is_eviction_due {
                 self.evict_old();
-                self.finish_purges(self.options.purge_delay);
                 last_eviction = Instant::now();
+            }
+            if is_eviction_due || self.is_removing {
+                self.finish_purges(self.options.purge_delay);
             }
         }
         self.pipeline.stop();
@@ -465,58 +461,6 @@ impl Writer {
         }
         Ok(())
     }
-
-    fn schedule_purge(&mut self, index: u64) {
-        let sequence = self.purge_sequence;
-        self.purges.push_back(Purge { at: Instant::now(), index, sequence });
-        self.finish_purges(self.options.purge_delay);
-        let has_segments = self.shared.state.lock().catalog.oldest_below(index, sequence).is_some();
-        if has_segments && !self.purges.is_empty() {
-            // Closing the WAL removes them, so a restart couldn't rebuild the store from them.
-            self.shared.state.lock().is_complete = false;
-            tracing::info!(index, "delaying the removal of purged WAL segments, in case a copy is in progress");
-        }
-    }
-
-    /// Removes the segments that were purged at least `delay` ago, and more while space is short.
-    fn finish_purges(&mut self, delay: Duration) {
-        while let Some(&Purge { at, index, sequence }) = self.purges.front()
-            && (at.elapsed() >= delay || !self.options.disk.has_free_space(&self.dir, PURGE_DELAY_FREE_BYTES))
-        {
-            self.purges.pop_front();
-            self.remove_segments(index, sequence);
-        }
-    }
-
-    /// Removes old segments that have no entry after `index`. Keeps segment `sequence` with the purge's snapshot marker,
-    /// from which replay starts. A failed removal only wastes space, and the next purge retries it.
-    fn remove_segments(&mut self, index: u64, sequence: u64) {
-        loop {
-            let oldest =
-                self.shared.state.lock().catalog.oldest_below(index, sequence).map(|segment| segment.path.clone());
-            let Some(path) = oldest else { return };
-            // Fsync each removal before the next. Otherwise a crash could leave a gap between segments, and recovery
-            // would fail.
-            let disk = &self.options.disk;
-            if let Err(error) = disk.remove_file(&path).and_then(|()| disk.sync_dir(&self.dir)) {
-                mark!("wal: removal of a purged segment fails");
-                tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
-                return;
-            }
-            self.summaries.retain(|(segment, _)| *segment != path);
-            summary::remove(&**disk, &path);
-            let mut state = self.shared.state.lock();
-            debug_assert!(index <= state.purged.index, "only purged entries are removed");
-            mark!("wal: purged segment is removed");
-            let segment = state.catalog.remove_oldest();
-            state.is_complete = false;
-            let left = state.catalog.segment_count();
-            // Closing a deleted file frees its blocks, which waits for the disk. Runtime threads need the lock.
-            drop(state);
-            drop(segment);
-            tracing::info!(path = %path.display(), left, "removed a purged WAL segment");
-        }
-    }
 }
 
 /// Returns the rest of the chunk, if a small write of `bytes` at `offset` is the first in that chunk.
@@ -609,6 +553,26 @@ mod tests {
         assert_eq!(writer.shared.state.lock().catalog.segment_count(), 2);
         writer.finish_purges(Duration::ZERO);
         assert_eq!(writer.shared.state.lock().catalog.segment_count(), 1);
+    }
+
+    #[tokio::test]
+    async fn queued_write_waits_for_one_delayed_removal_at_most() {
+        let (wal, mut writer, mut entries) = open(1000, 40_000);
+        let (last, delay) = (entries.split_off(39_999), Duration::from_nanos(1));
+        writer.options.purge_delay = Duration::MAX;
+        wal.append(entries, drop).await.unwrap();
+        wal.purge_through(wal.last(), drop).await.unwrap();
+        writer.step();
+        let segments = |writer: &Writer| writer.shared.state.lock().catalog.segment_count();
+        let before = segments(&writer);
+        assert!(before > 3);
+
+        wal.append(last, drop).await.unwrap();
+        writer.finish_purges(delay);
+        assert_eq!((segments(&writer), writer.is_removing), (before - 1, true));
+        writer.step();
+        writer.finish_purges(delay);
+        assert_eq!((segments(&writer), writer.is_removing), (1, false));
     }
 
     #[tokio::test]
