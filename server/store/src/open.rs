@@ -97,9 +97,9 @@ fn restore_keys(
 ) -> Result<Option<LogFile>, Error> {
     let mut keys = Keys::default();
     let end = partial::start(backend)?;
-    // After a failed write, the log may have partial rows. RocksDB finds a lost file only when it reads that.
-    let log_dir = log_dir.filter(|_| !options.reads_all_rows && end.is_none() && backend.has_all_sst_files());
-    let replay = |dir| LogFile::replay(dir, backend, options, state.finished, |row| keys.add(row, backend, options));
+    // RocksDB finds a lost file only when it reads that.
+    let log_dir = log_dir.filter(|_| !options.reads_all_rows && backend.has_all_sst_files());
+    let replay = |dir| LogFile::replay(dir, backend, options, end, |row| keys.add(row, backend, options));
     let log = log_dir.map(replay).transpose()?.flatten();
     if log.is_some() {
         mark!("store: index is built from its log");

@@ -44,7 +44,7 @@ pub(super) struct Execution<'a> {
     pub(super) is_exempt: bool,
     /// The first revision that this batch can write.
     first_revision: i64,
-    revision_buffer_bytes: usize,
+    options: &'a Options,
     hub: &'a Hub,
     changes: Changes,
 }
@@ -62,7 +62,7 @@ struct Changes {
 }
 
 impl<'a> Execution<'a> {
-    pub(super) fn new(state: &'a mut State, hub: &'a Hub, rules: Rules, options: &Options) -> Self {
+    pub(super) fn new(state: &'a mut State, hub: &'a Hub, rules: Rules, options: &'a Options) -> Self {
         Self {
             first_revision: state.revision + 1,
             state,
@@ -76,7 +76,7 @@ impl<'a> Execution<'a> {
             counts: OpCounts::default(),
             checksums: Vec::new(),
             is_exempt: false,
-            revision_buffer_bytes: options.revision_buffer_bytes,
+            options,
             hub,
             changes: Changes::default(),
         }
@@ -194,7 +194,7 @@ impl<'a> Execution<'a> {
         changes.bytes += event.cost();
         changes.events.push(event);
         self.batch.rows.push((key, row));
-        if changes.bytes <= self.revision_buffer_bytes {
+        if changes.bytes <= self.options.revision_buffer_bytes {
             return Ok(());
         }
         changes.watched.get_or_insert_default().append(self.hub, &mut changes.events);
@@ -292,7 +292,7 @@ impl ReadSource for Execution<'_> {
         }
         let keys: Vec<RowKey> = missing.iter().map(|(_, key)| *key).collect();
         for ((index, key), row) in missing.into_iter().zip(self.state.backend.rows(&keys)?) {
-            found[index] = row.ok_or_else(|| Error::Corrupt(format!("row {key:?} is in the index but not stored")))?;
+            found[index] = row.ok_or_else(|| self.options.corruption.missing_row(key))?;
         }
         Ok(found)
     }

@@ -8,14 +8,16 @@ use quorate_machine::mark;
 use twox_hash::XxHash3_64;
 
 use super::block::{self, Decoder, Encoder, HEADER_BYTES, IndexedRow, Kind};
-use super::{Head, LogDir};
-use crate::backend::Backend;
+use super::{Head, LogDir, compaction_progress};
+use crate::backend::{Backend, Batch};
 use crate::error::Error;
 use crate::kv::row::RowKey;
 use crate::options::Options;
 
 /// A block ends with the row that reaches this size.
 pub(super) const BLOCK_BYTES: usize = 1 << 20;
+/// A larger size in a header counts as corrupt, and isn't allocated.
+const MAX_BLOCK_BYTES: u64 = 32 << 20;
 
 pub(crate) struct LogFile {
     file: Arc<dyn File>,
@@ -24,6 +26,8 @@ pub(crate) struct LogFile {
     pub last: Option<RowKey>,
     added: u64,
     removed: u64,
+    /// The length at the last fsync.
+    synced_bytes: u64,
 }
 
 impl LogFile {
@@ -31,27 +35,36 @@ impl LogFile {
         dir.disk.create_dir(&dir.path)?;
         let file = dir.disk.create(&dir.path.join(number.to_string()))?;
         dir.disk.sync_dir(&dir.path)?;
-        Ok(Self { file, head: Head { number, ..Head::default() }, last: None, added: 0, removed: 0 })
+        Ok(Self::new(file, Head { number, ..Head::default() }))
     }
 
-    /// Passes the logged rows of `backend` to `each`, in order. Returns `None` if there is no valid log. Any rows that
-    /// `each` has got by then are still the first ones of `backend`.
+    fn new(file: Arc<dyn File>, head: Head) -> Self {
+        Self { file, head, last: None, added: 0, removed: 0, synced_bytes: head.length }
+    }
+
+    /// Passes the logged rows of `backend` before `end` to `each`, in order. Returns `None` if there is no valid log. Any
+    /// rows that `each` has got by then are still the first ones of `backend`.
     pub fn replay(
         dir: &LogDir,
         backend: &dyn Backend,
         options: &Options,
-        finished: i64,
+        end: Option<[u8; 8]>,
         mut each: impl FnMut(IndexedRow<'_>) -> Result<(), Error>,
     ) -> Result<Option<Self>, Error> {
-        let head = Head::read(backend)?.filter(|head| head.finished == finished);
+        let progress = compaction_progress(backend, &Batch::default())?;
+        let head = Head::read(backend)?.filter(|head| head.progress == progress);
         let opened = head.and_then(|head| Some((head, dir.disk.open(&dir.path.join(head.number.to_string())).ok()?)));
         let Some((head, file)) = opened else { return Ok(None) };
-        let (mut log, mut failure) = (Self { file, head, last: None, added: 0, removed: 0 }, None);
-        let read = log
-            .visit_rows(options, |row| each(row).map_err(|error| io::Error::other(failure.insert(error).to_string())));
+        let (mut log, mut failure) = (Self::new(file, head), None);
+        // After a failed write, the log may have partial rows.
+        let is_partial = |key: RowKey| end.is_some_and(|end| key.as_bytes() >= &end[..]);
+        let read = log.visit_rows(options, |row| match is_partial(row.row_key) {
+            true => Ok(()),
+            false => each(row).map_err(|error| io::Error::other(failure.insert(error).to_string())),
+        });
         match (failure, read) {
             (Some(error), _) => Err(error),
-            (None, Ok(())) => Ok(Some(log)),
+            (None, Ok(())) => Ok(Some(log).filter(|log| !log.last.is_some_and(is_partial))),
             (None, Err(error)) => {
                 mark!("store: index log is unusable");
                 tracing::warn!(%error, dir = %dir.path.display(), "reading all values, because the index log is unusable");
@@ -107,7 +120,7 @@ impl LogFile {
             let mut header = [0; HEADER_BYTES];
             self.file.read_exact_at(&mut header, offset)?;
             let size = block::size_bytes(header);
-            if size > self.head.length - offset {
+            if size > MAX_BLOCK_BYTES.min(self.head.length - offset) {
                 return Err(corrupt());
             }
             block.resize(size as usize, 0);
@@ -140,10 +153,12 @@ impl LogFile {
             self.head.length += block.len() as u64;
             self.head.hash = XxHash3_64::oneshot_with_seed(self.head.hash, &block);
         }
-        Ok(())
+        // One large fsync would delay those of the WAL.
+        if self.head.length - self.synced_bytes >= BLOCK_BYTES as u64 { self.sync() } else { Ok(()) }
     }
 
-    pub(super) fn sync(&self) -> io::Result<()> {
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.synced_bytes = self.head.length;
         self.file.sync_data()
     }
 

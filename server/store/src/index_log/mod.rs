@@ -20,9 +20,10 @@ pub(crate) use block::IndexedRow;
 use bytes::Bytes;
 pub(crate) use file::LogFile;
 use quorate_machine::disk::Disk;
+use twox_hash::XxHash3_64;
 pub(crate) use writer::LogWriter;
 
-use crate::backend::{Backend, Family};
+use crate::backend::{Backend, Batch, Family};
 use crate::error::Error;
 use crate::state::meta;
 
@@ -33,23 +34,35 @@ struct Head {
     number: u64,
     length: u64,
     hash: u64,
-    /// The last finished compaction. It shows whether other software has compacted the store.
-    finished: i64,
+    /// See [`compaction_progress`].
+    progress: u64,
 }
 
 impl Head {
     fn read(backend: &dyn Backend) -> Result<Option<Self>, Error> {
         let row = backend.get(Family::Meta, meta::INDEX_LOG.as_bytes())?.unwrap_or_default();
-        let ([number, length, hash, finished], []) = row.as_chunks() else { return Ok(None) };
-        let [number, length, hash] = [*number, *length, *hash].map(u64::from_be_bytes);
-        Ok(Some(Self { number, length, hash, finished: i64::from_be_bytes(*finished) }))
+        let (&[number, length, hash, progress], []) = row.as_chunks() else { return Ok(None) };
+        let [number, length, hash, progress] = [number, length, hash, progress].map(u64::from_be_bytes);
+        Ok(Some(Self { number, length, hash, progress }))
     }
 
     /// Returns the change that stores `head`, or removes the row.
     fn change(head: Option<Self>) -> (Family, Bytes, Option<Bytes>) {
-        let words = head.map(|head| [head.number, head.length, head.hash, head.finished as u64].map(u64::to_be_bytes));
+        let words = head.map(|head| [head.number, head.length, head.hash, head.progress].map(u64::to_be_bytes));
         (Family::Meta, meta::INDEX_LOG.into(), words.map(|words| words.concat().into()))
     }
+}
+
+/// Returns a hash of the rows that record how far compaction has got, as they are after `batch`. It shows whether other
+/// software has removed rows, even in a compaction that it didn't finish.
+fn compaction_progress(backend: &dyn Backend, batch: &Batch) -> Result<u64, Error> {
+    [meta::FINISHED, meta::SPAN].into_iter().try_fold(0, |hash, name| {
+        let row = match batch.others.iter().find(|(family, key, _)| *family == Family::Meta && key == name) {
+            Some((.., row)) => row.clone(),
+            None => backend.get(Family::Meta, name.as_bytes())?,
+        };
+        Ok(XxHash3_64::oneshot_with_seed(hash, &row.unwrap_or_default()))
+    })
 }
 
 /// The directory of the index log.

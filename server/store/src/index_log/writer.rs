@@ -9,7 +9,7 @@ use quorate_machine::threads::NextStep;
 
 use super::block::{Encoder, IndexedRow, Kind};
 use super::file::BLOCK_BYTES;
-use super::{Head, LogDir, LogFile};
+use super::{Head, LogDir, LogFile, compaction_progress};
 use crate::backend::{Backend, Batch, Family};
 use crate::error::Error;
 use crate::kv::row::RowKey;
@@ -20,31 +20,39 @@ use crate::shared::Shared;
 const STEP_BYTES: usize = 4 << 20;
 /// The log is deleted if less than this can be written before the disk counts as full.
 const SPARE_BYTES: u64 = 128 << 20;
+/// Limits the wait after repeated failures. A new log reads the whole store.
+const MAX_SKIPPED_STEPS: u32 = 15;
 
 pub(crate) struct LogWriter {
-    /// `None` for a store without a directory of its own, and after an I/O error of the log.
+    /// `None` for a store without a directory of its own.
     dir: Option<LogDir>,
     log: Option<LogFile>,
     /// The [`crate::state::State::generation`] that `log` describes.
     generation: u64,
     /// Size of the rows that were logged since the last flush.
     unflushed_bytes: usize,
+    /// Steps to skip before the next attempt at a log. A step follows each compaction, and each run of many writes.
+    steps_to_skip: u32,
+    /// The same after the next failure.
+    backoff_steps: u32,
 }
 
 impl LogWriter {
     /// `log` is the one from which the store was opened.
     pub fn new(dir: Option<LogDir>, log: Option<LogFile>) -> Self {
         dir.iter().for_each(|dir| dir.clear(log.as_ref().map(LogFile::number)));
-        Self { dir, log, generation: 0, unflushed_bytes: 0 }
+        Self { dir, log, generation: 0, unflushed_bytes: 0, steps_to_skip: 0, backoff_steps: 0 }
     }
 
-    /// Logs the rows that `batch` removes, and adds the new head to it. `finished` is the state's after the batch.
-    pub fn log_removal(&mut self, batch: &mut Batch, generation: u64, finished: i64) {
+    /// Logs the rows that `batch` removes, and adds the new head to it.
+    pub fn log_removal(&mut self, backend: &dyn Backend, batch: &mut Batch, generation: u64) {
         self.follow(generation);
-        if let Some(Err(error)) = self.log.as_mut().map(|log| log.append_removed(&batch.removed)) {
-            self.give_up(&error);
-        }
-        batch.others.push(Head::change(self.log.as_ref().map(|log| Head { finished, ..log.head })));
+        let head = self.log.as_mut().map(|log| {
+            log.append_removed(&batch.removed)?;
+            Ok(Head { progress: compaction_progress(backend, batch).map_err(io::Error::other)?, ..log.head })
+        });
+        let head = head.and_then(|head| head.inspect_err(|error| self.back_off(error)).ok());
+        batch.others.push(Head::change(head));
     }
 
     /// Deletes the log, which may be ahead of the rows after a failed batch.
@@ -60,21 +68,23 @@ impl LogWriter {
         }
     }
 
-    fn give_up(&mut self, error: &io::Error) {
+    fn back_off(&mut self, error: &io::Error) {
         mark!("store: index log can't be written");
-        tracing::warn!(%error, "cannot write the index log, so the next start reads all values");
+        tracing::warn!(%error, "cannot write the index log; until a later attempt succeeds, a start reads all values");
         self.discard();
-        self.dir = None;
+        self.steps_to_skip = self.backoff_steps;
+        self.backoff_steps = MAX_SKIPPED_STEPS.min(2 * self.backoff_steps + 1);
     }
 
     /// Rewrites the log if that is due, and logs some new rows. Must not run during a compaction.
     pub fn step(&mut self, shared: &Shared) -> Result<NextStep, Error> {
-        let (backend, generation, revision, finished, rows_bytes) = {
+        let (backend, generation, revision, rows_bytes) = {
             let state = shared.read();
-            (state.backend.clone(), state.generation, state.revision, state.finished, state.rows_bytes.unsigned_abs())
+            (state.backend.clone(), state.generation, state.revision, state.rows_bytes.unsigned_abs())
         };
         self.follow(generation);
-        let Some(dir) = self.dir.clone().filter(|dir| self.is_wanted(dir, rows_bytes, &shared.options)) else {
+        let Some(dir) = self.dir.clone().filter(|_| self.is_wanted(rows_bytes, &shared.options)) else {
+            self.steps_to_skip = self.steps_to_skip.saturating_sub(1);
             self.discard();
             return Ok(NextStep::Wait);
         };
@@ -84,12 +94,13 @@ impl LogWriter {
         let head = match self.append(&dir, new, &shared.options) {
             Ok(head) => head,
             Err(error) => {
-                self.give_up(&error);
+                self.back_off(&error);
                 return Ok(NextStep::Wait);
             }
         };
         if before != Some(head) {
-            let others = vec![Head::change(Some(Head { finished, ..head }))];
+            let progress = compaction_progress(&*backend, &Batch::default())?;
+            let others = vec![Head::change(Some(Head { progress, ..head }))];
             shared.write_in_background(&*backend, Batch { others, ..Batch::default() })?;
         }
         self.unflushed_bytes = self.unflushed_bytes.saturating_add(bytes);
@@ -100,22 +111,23 @@ impl LogWriter {
             self.unflushed_bytes = 0;
             dir.clear(Some(head.number));
         }
-        Ok(if is_last { NextStep::Wait } else { NextStep::Pause(Duration::ZERO) })
+        if !is_last {
+            return Ok(NextStep::Pause(Duration::ZERO));
+        }
+        self.backoff_steps = 0;
+        Ok(NextStep::Wait)
     }
 
-    fn is_wanted(&self, dir: &LogDir, rows_bytes: u64, options: &Options) -> bool {
-        let needed_bytes = match &self.log {
-            Some(log) if log.needs_rewrite() => log.head.length,
-            Some(_) => 0,
-            None if rows_bytes < options.index_log_min_bytes as u64 => return false,
-            // So that the new log doesn't end at once.
-            None => rows_bytes / 4,
-        };
-        options.corruption.reason().is_none()
-            && dir.disk.has_free_space(dir.path.parent().unwrap_or(&dir.path), SPARE_BYTES + needed_bytes)
+    fn is_wanted(&self, rows_bytes: u64, options: &Options) -> bool {
+        let is_due = self.steps_to_skip == 0 && rows_bytes >= options.index_log_min_bytes as u64;
+        (self.log.is_some() || is_due) && options.corruption.reason().is_none()
     }
 
     fn append(&mut self, dir: &LogDir, new: NewRows, options: &Options) -> io::Result<Head> {
+        let copy_bytes = self.log.as_ref().filter(|log| log.needs_rewrite()).map_or(0, |log| log.head.length);
+        if !dir.disk.has_free_space(dir.path.parent().unwrap_or(&dir.path), SPARE_BYTES + copy_bytes) {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"));
+        }
         let log = match &mut self.log {
             Some(log) => log,
             none => none.insert(LogFile::create(dir, 1)?),

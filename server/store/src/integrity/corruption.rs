@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 use crate::index_log::LogDir;
+use crate::kv::row::RowKey;
 
 /// Records the first corruption that is found and notifies waiters. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -38,6 +39,13 @@ impl CorruptionTracker {
             tracing::error!(error = error as &dyn std::error::Error, "the store of this member is corrupt");
             self.index_log.lock().iter().for_each(|index_log| index_log.clear(None));
         }
+    }
+
+    /// Reports that the key index has a row that the backend lacks, and returns that error.
+    pub(crate) fn missing_row(&self, key: RowKey) -> Error {
+        let error = Error::Corrupt(format!("row {key:?} is in the index but not stored"));
+        self.report(&error);
+        error
     }
 
     pub(crate) fn set_index_log(&self, index_log: Option<LogDir>) {

@@ -256,7 +256,7 @@ impl CompactionJob {
         let rows = removed.len() as u64;
         self.removed_rows += rows;
         let mut batch = self.removal(removed, last);
-        index_log.log_removal(&mut batch, self.generation, if last { self.target } else { self.finished });
+        index_log.log_removal(&*self.backend, &mut batch, self.generation);
         shared.write_in_background(&*self.backend, batch)?;
         if !self.publish(shared, bytes, last) {
             return Ok(true);

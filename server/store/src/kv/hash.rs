@@ -21,6 +21,8 @@ use crate::{
 
 /// Number of rows that are looked up in the index each time the state is locked.
 const CHUNK_ROWS: usize = 512;
+/// A chunk also ends with the value that reaches this size.
+const CHUNK_BYTES: usize = 1 << 20;
 /// Maximum number of attempts to hash the current revision. A compaction may interrupt an attempt, so the last one
 /// locks the state for its whole duration.
 const MAX_ATTEMPTS: usize = 8;
@@ -155,6 +157,7 @@ fn hash_rows(
         compacted,
         kept_at,
         pending: Vec::with_capacity(CHUNK_ROWS),
+        pending_bytes: 0,
         pacer,
         with_state,
     };
@@ -177,6 +180,7 @@ struct RowHasher<F> {
     /// Buffered rows at or below the compact revision. Whether such a row is hashed depends on a lookup in the key
     /// index, and these lookups are batched.
     pending: Vec<(RevisionKey, Vec<u8>)>,
+    pending_bytes: usize,
     pacer: Option<Pacer>,
     with_state: F,
 }
@@ -197,7 +201,9 @@ impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> Ro
         })?;
         if row.revision.main <= self.compacted {
             self.pending.push((row, value.to_vec()));
-            return if self.pending.len() == CHUNK_ROWS { self.flush_pending() } else { Ok(()) };
+            self.pending_bytes += value.len();
+            let is_full = self.pending.len() == CHUNK_ROWS || self.pending_bytes >= CHUNK_BYTES;
+            return if is_full { self.flush_pending() } else { Ok(()) };
         }
         if !self.pending.is_empty() {
             self.flush_pending()?;
@@ -207,6 +213,7 @@ impl<F: Fn(&mut dyn FnMut(&State) -> Result<(), Error>) -> Result<(), Error>> Ro
     }
 
     fn flush_pending(&mut self) -> Result<(), Error> {
+        self.pending_bytes = 0;
         let Self { hasher, kept_at, pending, with_state, .. } = self;
         with_state(&mut |state| {
             for (row, value) in pending.drain(..) {

@@ -49,7 +49,7 @@ impl Snapshot {
     ) -> Result<Vec<Bytes>, Error> {
         let keys: Vec<RowKey> = revisions.iter().map(|revision| RowKey::put(*revision)).collect();
         let rows = read(&**self.view.borrow_dependent(), &keys)?;
-        let missing = |key| Error::Corrupt(format!("row {key:?} is in the index but not stored"));
+        let missing = |key: &RowKey| self.shared.options.corruption.missing_row(*key);
         rows.into_iter().zip(&keys).map(|(row, key)| row.ok_or_else(|| missing(key))).collect()
     }
 }

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use proptest::prelude::*;
+use quorate_store::backend::{Backend, Batch, Family, RocksBackend};
+use quorate_store::kv::{revision::Revision, row::RowKey};
 
 use super::copy_dir;
 use crate::*;
@@ -171,6 +173,80 @@ fn log_is_ignored_after_a_compaction_without_it() {
     subject.compact(revision);
     drop(subject);
     assert!(!uses_log(dir.path()));
+}
+
+#[test]
+fn log_is_ignored_after_an_interrupted_compaction_without_it() {
+    let dir = logged_store();
+    let slow = Options { compaction_batch_rows: 1, compaction_pause: Duration::from_millis(200), ..options() };
+    let mut subject = TestStore::new(Store::open(&dir.path().join("rows-1"), slow).unwrap());
+    subject.delete("key 5", "key 50");
+    for _ in 0..300 {
+        subject.put("last", "");
+    }
+    let before = subject.store.size().in_use;
+    subject.apply(compact(subject.store.revision())).unwrap();
+    wait_until("the removal of the deleted value", || subject.store.size().in_use < before - 700);
+    drop(subject);
+    assert!(!uses_log(dir.path()));
+}
+
+fn write_without_log(dir: &Path, batch: Batch) {
+    let backend = RocksBackend::open(&dir.join("rows-1"), &options()).unwrap();
+    backend.write(batch).unwrap();
+    backend.flush().unwrap();
+}
+
+#[test]
+fn row_that_only_the_log_has_deletes_the_log() {
+    for is_write in [false, true] {
+        let dir = logged_store();
+        write_without_log(dir.path(), Batch { removed: vec![RowKey::put(Revision::new(2, 0))], ..Batch::default() });
+        let mut subject = open(dir.path()).unwrap();
+        let error = if is_write {
+            let request = put_with(pb::PutRequest { key: bytes("key 0"), ignore_value: true, ..Default::default() });
+            let entry = Entry { position: Position::new(2, 1000), payload: Payload::Request(Box::new(request)) };
+            subject.writer.apply(vec![entry]).unwrap_err()
+        } else {
+            subject.store.range(&range("key 0", "")).unwrap_err()
+        };
+        assert!(error.is_data_loss());
+        drop(subject);
+        assert!(open(dir.path()).unwrap().get("key 0").is_none());
+    }
+}
+
+#[test]
+fn log_is_used_with_partial_rows_unless_it_has_some() {
+    for has_some in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut subject = open(dir.path()).unwrap();
+        wait_for_log(&mut subject, dir.path());
+        let first = subject.store.revision() + i64::from(!has_some);
+        drop(subject);
+        let marker = (Family::Key, Bytes::from_static(b"\xffpartial"), Some(first.to_be_bytes().to_vec().into()));
+        write_without_log(dir.path(), Batch { others: vec![marker], ..Batch::default() });
+        assert_eq!(uses_log(dir.path()), !has_some);
+    }
+}
+
+#[test]
+fn log_is_written_once_an_io_error_has_ended() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut subject = open(dir.path()).unwrap();
+    let obstacle = dir.path().join("rows-0");
+    fs::write(&obstacle, "").unwrap();
+    // Each compaction is followed by an attempt.
+    for _ in 0..3 {
+        let revision = subject.put("key", "");
+        subject.compact(revision);
+    }
+    fs::remove_file(obstacle).unwrap();
+    let started = Instant::now();
+    while logs(dir.path()).is_empty() {
+        assert!(started.elapsed() < Duration::from_secs(60));
+        subject.put("key", "");
+    }
 }
 
 #[test]
