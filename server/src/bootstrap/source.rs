@@ -2,6 +2,7 @@
 
 use quorate_format::file::origin::Origin;
 use quorate_member::takeover::{EtcdVersion, TakeoverState};
+use quorate_store::apply::Rules;
 use quorate_takeover::etcd::{EtcdDir, Release};
 
 use super::{Error, Obstacle, PeerProtocols};
@@ -36,8 +37,9 @@ impl Source<'_> {
         // A cluster has version 3.0 until its leader has reached all members. Every supported etcd can join one with
         // the oldest version, and the members then follow its version.
         let release = cluster_version.filter(|version| *version > Release::V3_0).unwrap_or(Release::V3_5);
-        let etcd_version = EtcdVersion::parse(&release.version()).filter(|version| version.is_supported())?;
-        Some(TakeoverState { etcd_version, finalized: None })
+        let series = EtcdVersion::parse(&release.version()).filter(|version| version.is_supported())?;
+        // The patch release is unknown, so permit only what all of them permit.
+        Some(TakeoverState { etcd_version: Rules::strictest_patch(series), finalized: None })
     }
 
     /// Returns the state with which the member enters a mixed cluster, if a peer uses rafthttp.

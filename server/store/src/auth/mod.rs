@@ -10,8 +10,8 @@ mod tokens;
 
 pub use caller::Caller;
 pub use error::AuthError;
+pub use permissions::is_grantable;
 pub use store::{AuthStore, ROOT};
 pub use tokens::Tokens;
 
-pub(crate) use permissions::is_grantable;
 pub(crate) use store::row;

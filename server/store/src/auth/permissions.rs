@@ -111,7 +111,7 @@ impl Ranges {
 
 /// Returns true if etcd allows a permission with this range: the key isn't empty, and the range can contain a key.
 /// Before 3.5.8, etcd stored other permissions too. They grant nothing.
-pub(crate) fn is_grantable(permission: &Permission) -> bool {
+pub fn is_grantable(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || range_end[..] == [0] || key < range_end)
 }

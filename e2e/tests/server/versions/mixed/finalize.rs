@@ -192,6 +192,22 @@ async fn serve_restored_quorum(mut mixed: Mixed, in_native_format: &[usize]) -> 
 
 #[tokio::test]
 #[ignore = "needs tools, time"]
+async fn restored_quorum_permits_only_what_every_patch_release_of_absent_etcd_permits() {
+    let mixed = restore_without_last_member("3.5", &[]).await;
+    for line in ["role add app", "user add root:secret", "user grant-role root root"] {
+        mixed.etcdctl(0, line).await.success().unwrap();
+    }
+    let inverted = mixed.etcdctl(0, "role grant-permission app read z a").await;
+    assert!(inverted.stderr.contains("invalid auth management"), "{inverted:?}");
+    mixed.etcdctl(0, "auth enable").await.success().unwrap();
+    for (at, line) in [(0, "compaction 2"), (1, "lease grant 60"), (0, "member list")] {
+        let anonymous = mixed.etcdctl(at, line).await;
+        assert!(anonymous.stderr.contains("user name is empty"), "{line}: {anonymous:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
 async fn etcd_joins_restored_quorum_that_serves_already() {
     let join = async |(release, in_native_format)| {
         let mut mixed = restore_without_last_member(release, in_native_format).await;

@@ -27,6 +27,11 @@ impl From<EtcdVersion> for Rules {
 const NEVER: u32 = u32::MAX;
 
 impl Rules {
+    /// Returns the first patch release of the same series that has all of that series' changes.
+    pub fn strictest_patch(version: EtcdVersion) -> EtcdVersion {
+        EtcdVersion { patch: of_series(version.minor, [33, 14, 1]), ..version }
+    }
+
     pub(crate) fn is_etcd(self) -> bool {
         self != Self::Native
     }
@@ -104,13 +109,19 @@ impl Rules {
     }
 
     /// Returns whether these rules have a change that appeared in the given patch releases of 3.5, 3.6 and 3.7.
-    fn since(self, [in_3_5, in_3_6, in_3_7]: [u32; 3]) -> bool {
+    fn since(self, patches: [u32; 3]) -> bool {
         match self {
             Self::Native => true,
-            Self::Etcd { minor: ..=5, patch } => patch >= in_3_5,
-            Self::Etcd { minor: 6, patch } => patch >= in_3_6,
-            Self::Etcd { minor: 7.., patch } => patch >= in_3_7,
+            Self::Etcd { minor, patch } => patch >= of_series(minor, patches),
         }
+    }
+}
+
+fn of_series(minor: u32, [in_3_5, in_3_6, in_3_7]: [u32; 3]) -> u32 {
+    match minor {
+        ..=5 => in_3_5,
+        6 => in_3_6,
+        7.. => in_3_7,
     }
 }
 
