@@ -1043,6 +1043,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              databaseSize:
+                description: Size of the restored database.
+                nullable: true
+                type: string
               finished:
                 description: Time at which all new members were ready, or an undo was complete.
                 format: date-time

@@ -9,17 +9,19 @@ use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster};
 
 /// Assumed rate of a scan or a transfer on a slow disk or network.
 const BYTES_PER_SECOND: f64 = 10.0 * 1_048_576.0;
-/// A snapshot's pages aren't full, so it can exceed the size that a member reports by this factor.
-pub const SNAPSHOT_FACTOR: f64 = 1.25;
+/// A snapshot's pages aren't full, so it usually exceeds the size that a member reports by up to this factor.
+pub const USUAL_SNAPSHOT_FACTOR: f64 = 1.25;
+/// The same if all rows take just over a third of a page, so that only two fit.
+const MAX_SNAPSHOT_FACTOR: f64 = 1.55;
 
 /// Returns the size that the members report, or 0 if none responds.
 pub fn bytes(cluster: &EtcdCluster) -> f64 {
     parse(cluster.status.as_ref().and_then(|status| status.database_size.as_deref())).unwrap_or_default()
 }
 
-/// Estimates the size of a snapshot of the cluster.
+/// Returns the largest size that a snapshot of the cluster can have.
 pub fn snapshot_bytes(cluster: &EtcdCluster) -> f64 {
-    SNAPSHOT_FACTOR * bytes(cluster)
+    MAX_SNAPSHOT_FACTOR * bytes(cluster)
 }
 
 /// Returns the size of a completed backup's snapshot.

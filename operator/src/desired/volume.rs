@@ -107,7 +107,7 @@ fn size_for_restore(cluster: &EtcdCluster, member: &EtcdMember, source: &Bootstr
     let (BootstrapSource::Backup(source), Begins::Forming) = (source, member.spec.begins) else { return None };
     let max_bytes = cluster.spec.storage.max_size.as_ref().and_then(quantity::bytes);
     // The data may take half of a volume.
-    let held_bytes = database::SNAPSHOT_FACTOR * max_bytes.or_else(|| quantity::bytes(&size(cluster)))? / 2.0;
+    let held_bytes = database::USUAL_SNAPSHOT_FACTOR * max_bytes.or_else(|| quantity::bytes(&size(cluster)))? / 2.0;
     let bytes = source.snapshot_bytes.filter(|bytes| *bytes <= held_bytes)?;
     let needed_bytes = (FILE_SYSTEM_FACTOR * (2.0 * bytes + RESTORE_RESERVE_BYTES)).floor();
     Some(quantity::from_bytes(max_bytes.map_or(needed_bytes, |max_bytes| max_bytes.min(needed_bytes))))

@@ -103,6 +103,8 @@ pub struct ActiveRestore {
     pub old_volumes: Policy,
     /// Description of the data that was fetched into the volume of the first new member.
     pub restored: Option<RestoredStatus>,
+    /// Size of that data.
+    pub database_size: Option<Quantity>,
 }
 
 /// The Kubernetes objects of a member.

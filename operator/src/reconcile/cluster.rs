@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use kube::runtime::controller::Action;
@@ -266,6 +267,7 @@ fn restore_request(restore: &EtcdRestore) -> Option<ActiveRestore> {
         replaces: u64::from_str_radix(restore.spec.confirm.as_ref()?, 16).ok()?,
         old_volumes: restore.spec.old_volumes,
         restored: restore.status.as_ref().and_then(|status| status.restored.clone()),
+        database_size: restore.status.as_ref().and_then(|status| status.database_size.clone()).map(Quantity),
     })
 }
 

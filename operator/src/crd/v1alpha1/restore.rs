@@ -101,6 +101,10 @@ pub struct EtcdRestoreStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredStatus>,
 
+    /// Size of the restored database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database_size: Option<String>,
+
     /// What the restored data may lack, such as recorded changes that `select` has left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

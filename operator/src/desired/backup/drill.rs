@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use crate::crd::label;
 use crate::crd::storage::{Policy, Reclaim, Storage};
 use crate::crd::v1alpha1::{Bootstrap, EtcdBackupSchedule, EtcdCluster, EtcdClusterSpec, Origin, PodTemplate};
-use crate::desired::{owned_by, volume};
+use crate::desired::{owned_by, quantity, volume};
 use crate::digest;
 
 /// Name prefix of a restore drill's temporary cluster. Alerts ignore such clusters, so users should avoid the prefix.
@@ -36,12 +36,15 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
         (label::MANAGED_BY.0.to_owned(), label::MANAGED_BY.1.to_owned()),
         (label::SCHEDULE.to_owned(), schedule.name_any()),
     ]);
+    let size = volume::size(original);
+    // The limit of a real restore, which would otherwise fail where the drill passes.
+    let max_size = spec.storage.max_size.clone().and_then(|limit| quantity::largest([limit, size.clone()]));
     let spec = EtcdClusterSpec {
         replicas: 1,
         version: spec.version.clone(),
         image: spec.image.clone(),
         image_pull_secrets: spec.image_pull_secrets.clone(),
-        storage: Storage { reclaim: delete_all, size: volume::size(original), max_size: None, ..spec.storage.clone() },
+        storage: Storage { reclaim: delete_all, size, max_size, ..spec.storage.clone() },
         resources: spec.resources.clone(),
         bootstrap: Some(Bootstrap { restore: Some(origin), ..Bootstrap::default() }),
         // Omit the user's labels and sidecars, so that other tools don't mistake this for the real cluster.

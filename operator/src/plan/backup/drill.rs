@@ -168,7 +168,8 @@ mod tests {
     }
 
     fn cluster() -> EtcdCluster {
-        let spec = json!({"replicas": 3, "storage": {"size": "3Gi"}, "podTemplate": {"labels": {"app": "shop"}}});
+        let storage = json!({"size": "3Gi", "maxSize": "5Gi"});
+        let spec = json!({"replicas": 3, "storage": storage, "podTemplate": {"labels": {"app": "shop"}}});
         EtcdCluster::new("a", serde_json::from_value(spec).unwrap())
     }
 
@@ -203,6 +204,7 @@ mod tests {
         let created = started.create.unwrap();
         assert!(created.name_any().starts_with("rehearsal-"));
         assert_eq!((created.spec.replicas, created.spec.storage.size.0.as_str()), (1, "3Gi"));
+        assert_eq!(created.spec.storage.max_size, cluster().spec.storage.max_size);
         assert!(created.spec.pod_template.labels.is_empty());
         let origin = created.spec.origin().unwrap();
         assert_eq!((origin.backup_name.as_deref(), origin.bump_revision), (Some("s-1"), 0));

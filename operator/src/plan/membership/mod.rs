@@ -54,6 +54,7 @@ fn next_unguarded(world: &World) -> Decision {
         replace::delete_terminated_pod,
         rolling_update::restart_stuck_pod,
         quota::fit_initial_data,
+        quota::fit_fetched_data,
     ];
     if let Some(decision) = steps.iter().find_map(|step| step(world)) {
         return decision;

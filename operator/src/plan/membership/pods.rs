@@ -13,7 +13,7 @@ use crate::desired::{self, name};
 use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
 use crate::plan::rollout::{takeover, version};
-use crate::plan::storage::{offline_expansion, volume};
+use crate::plan::storage::{offline_expansion, quota, volume};
 
 /// Returns whether the cluster has removed this member. Returns false if the member list isn't available: the member
 /// may be needed for a quorum then.
@@ -86,7 +86,10 @@ fn build_params<'a>(world: &'a World, member: &Member, image: &'a str) -> PodPar
 
 /// Returns whether a pod has to be created for the member.
 pub fn needs_pod(world: &World, member: &Member) -> bool {
-    member.pod.is_none() && wants_pod(world, member) && !offline_expansion::stays_stopped(world, member)
+    member.pod.is_none()
+        && wants_pod(world, member)
+        && !offline_expansion::stays_stopped(world, member)
+        && quota::fit_fetched_data(world).is_none()
 }
 
 /// Returns the members that are starting, or will start once their old pods have terminated. Their health isn't known

@@ -156,6 +156,7 @@ mod tests {
             replaces: CLUSTER_ID,
             old_volumes,
             restored: None,
+            database_size: None,
         })
     }
 

@@ -10,6 +10,7 @@ use crate::crd::status;
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdRestore, EtcdRestoreStatus};
 use crate::desired::backup::origin::MissingSource;
+use crate::desired::quantity;
 use crate::observe::job::{Failure, JobOutcome};
 use crate::observe::{Member, pod};
 use crate::plan::backup::JOB_REFUSED;
@@ -282,6 +283,8 @@ fn fetch(observed: &ObservedRestore<'_>, before: EtcdRestoreStatus) -> RestoreDe
             let restored = report.as_ref().and_then(|report| report.get("restored"));
             let mut status = before;
             status.restored = restored.and_then(|restored| serde_json::from_value(restored.clone()).ok());
+            let database_bytes = restored.and_then(|restored| restored.get("databaseBytes")?.as_i64());
+            status.database_size = database_bytes.map(quantity::format_bytes);
             status.warning = restored.and_then(|restored| Some(restored.get("warning")?.as_str()?.to_owned()));
             status.started = Some(Time(observed.now));
             let message = "the backup's data has been fetched; the old members are being stopped".to_owned();
@@ -508,10 +511,11 @@ mod tests {
         let paused = cluster(json!({"paused": true}), json!({"clusterId": "c1"}));
         assert_eq!(reason(&decide(&provided, Some(&paused), |_| {})), "ClusterPaused");
         assert_eq!(decide(&provided, Some(&running), |_| {}).fetch, FetchAction::Start);
-        let report = json!({"restored": {"revision": 7}});
+        let report = json!({"restored": {"revision": 7, "databaseBytes": 3_i64 << 30}});
         let fetched =
             decide(&provided, Some(&running), |observed| observed.fetch = JobOutcome::Succeeded(Some(report.clone())));
         assert_eq!((fetched.status.phase, fetched.status.restored.unwrap().revision), (Some(Phase::Restoring), 7));
+        assert_eq!(fetched.status.database_size.unwrap(), "3.0Gi");
         let bad = Failure { reason: "BackupDamaged".to_owned(), message: "part 3".to_owned(), tries: 1 };
         let failed = decide(&provided, Some(&running), |observed| observed.fetch = JobOutcome::Failed(bad.clone()));
         assert_eq!((failed.status.phase, reason(&failed).as_str()), (Some(Phase::Failed), "BackupDamaged"));

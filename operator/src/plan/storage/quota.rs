@@ -6,7 +6,7 @@ use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired::backup::origin::BootstrapSource;
 use crate::desired::{flags, quantity, requested_storage};
-use crate::observe::{ClusterView, World, pod};
+use crate::observe::{ClusterView, Member, World, pod};
 use crate::plan::membership::replace;
 use crate::plan::step::{Decision, Step, Summary};
 
@@ -35,25 +35,44 @@ fn grown_quota(world: &World, current: i64, data: i64, limit: i64) -> Option<i64
 pub fn fit_initial_data(world: &World) -> Option<Decision> {
     // Without its source, the member would get no new pod.
     let has_source = !matches!(world.bootstrap_source, BootstrapSource::Missing(_));
-    let [member] = &world.members[..] else { return None };
-    // It may serve already, and have a cluster ID.
-    let is_new = member.object.spec.begins == Begins::Forming;
-    let pod = member.pod.as_ref().filter(|pod| has_source && is_new && !pod::is_terminating(pod))?;
+    let pod = first_member(world)?.pod.as_ref().filter(|pod| has_source && !pod::is_terminating(pod))?;
     // Only the pod that has fetched the data has this report, so the member restarts once.
     let data = world.restore_report()?.get("databaseBytes")?.as_i64()?;
+    match flags::raised_quota(&world.cluster) {
+        Some(quota) => Some(growing(world, data, quota).with_step(replace::delete_pod(pod))),
+        None => raise_for(world, data),
+    }
+}
+
+/// The same for an in-place restore. Its data is fetched earlier, so the first member's pod waits for this step.
+pub fn fit_fetched_data(world: &World) -> Option<Decision> {
+    let data = quantity::bytes(world.restore.as_ref()?.database_size.as_ref()?)?;
+    first_member(world).filter(|member| member.pod.is_none()).and_then(|_| raise_for(world, data as i64))
+}
+
+/// Returns the member that forms the cluster. It may serve already, and have a cluster ID.
+fn first_member(world: &World) -> Option<&Member> {
+    let [member] = &world.members[..] else { return None };
+    (member.object.spec.begins == Begins::Forming).then_some(member)
+}
+
+/// Raises the quota if `data` bytes exceed it, up to half of the PVC and of `storage.maxSize`.
+fn raise_for(world: &World, data: i64) -> Option<Decision> {
     let capacity = volume::min_size_bytes(world)?;
     let current = flags::quota_bytes(&world.cluster, Some(capacity));
-    let summary = |quota: i64| {
-        let (data, quota) = (quantity::format_bytes(data), quantity::format_bytes(quota));
-        Summary::new(Phase::Forming, Reason::Forming, format!("the data takes {data}, so the quota grows to {quota}"))
-    };
-    if flags::raised_quota(&world.cluster).is_some() {
-        return Some(summary(current).with_step(replace::delete_pod(pod)));
-    }
     let declared = world.cluster.spec.storage.max_size.as_ref().and_then(quantity::bytes);
     let limit = declared.map_or(capacity, |declared| declared.min(capacity)) as i64 / 2;
     let bytes = grown_quota(world, current, data, limit).filter(|_| data >= current)?;
-    Some(summary(bytes).with_step(Step::RaiseQuota { bytes }))
+    Some(growing(world, data, bytes).with_step(Step::RaiseQuota { bytes }))
+}
+
+fn growing(world: &World, data: i64, quota: i64) -> Summary {
+    let (data, quota) = (quantity::format_bytes(data), quantity::format_bytes(quota));
+    let message = format!("the data takes {data}, so the quota grows to {quota}");
+    match world.restore {
+        Some(_) => Summary::new(Phase::Changing, Reason::Restoring, message),
+        None => Summary::new(Phase::Forming, Reason::Forming, message),
+    }
 }
 
 /// Returns half of `storage.maxSize`, or the default quota of PVCs that are larger than the spec says, if that is more.
@@ -84,6 +103,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::crd::storage::Policy;
     use crate::observe::EtcdState;
     use crate::plan::fixture::guards::*;
     use crate::plan::membership::pods;
@@ -132,6 +152,23 @@ mod tests {
         assert_eq!(reconcile(&mut world), None);
         assert_eq!(crate::desired::volume::size(&world.cluster).0, "24Gi");
         assert_eq!(world.cluster.status.unwrap().restored.unwrap().revision, 7);
+    }
+
+    #[test]
+    fn first_member_of_in_place_restore_starts_with_quota_for_fetched_data() {
+        let mut world = importing(10);
+        world.restore = world_with(&[Restore(Policy::Retain)]).restore;
+        let restore = world.restore.as_mut().unwrap();
+        restore.database_size = from_json(json!("10.0Gi"));
+        world.members[0].object.spec.incarnation = Some(restore.uid.clone());
+        world.members[0].pod = None;
+        let decision = next(&world);
+        assert_eq!(decision.step, Some(Step::RaiseQuota { bytes: 12 << 30 }));
+        assert!(!pods::needs_pod(&world, &world.members[0]));
+        world.cluster.status = Some(crate::status::compute(&world, &decision));
+        assert!(pods::needs_pod(&world, &world.members[0]));
+        let pod = pods::desired_pod(&world, &world.members[0]);
+        assert!(json!(pod).to_string().contains(&format!("--quota-backend-bytes={}", 12_i64 << 30)));
     }
 
     #[test]
