@@ -29,7 +29,8 @@ const LEASE_SECONDS: i64 = 6 * 3600;
 const CAPTION: &str = "One member, 64-byte keys, 256-byte values. A start lasts until the member is healthy. A \
     snapshot is `etcdctl snapshot save`. A compaction removes one old version of 10,000 keys, and a watch replays as \
     many events. Lease checks are the idle CPU time with a lease per ten keys. Memory is resident: per key after \
-    loading, and at rest after a restart, with the leases.";
+    loading, and at rest after a restart, with the leases. The keys arrive in transactions of 128, after which etcd \
+    needs more memory than after single puts.";
 
 /// Fills one member of each server with 10,000 keys and more, and shows in a table and a plot which costs grow.
 #[derive(Args)]

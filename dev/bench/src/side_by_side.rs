@@ -84,7 +84,9 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
             clusters.sort_by_key(|(flavour, _)| *flavour != first);
             for (flavour, cluster) in &mut clusters {
                 let sample = run(&workload, cluster, arguments.scale).await?;
-                table.record(workload.name, column(*flavour), sample.figures());
+                // The first figure is the throughput, which a workload with many events per call fixes itself.
+                let figures = sample.figures().into_iter().skip(usize::from(workload.responses_per_call > 1));
+                table.record(workload.name, column(*flavour), figures);
             }
         }
     }

@@ -22,13 +22,15 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Duration of an idle measurement.
 const IDLE_DURATION: Duration = Duration::from_secs(20);
 
-/// Returns the total CPU time and RSS of all members.
+/// Returns the total CPU time and memory of all members.
 pub fn costs(cluster: &mut Cluster) -> Result<ResourceUsage, Error> {
     let mut sum = ResourceUsage::default();
     for at in 0..cluster.members().len() {
         let pid = cluster.member(at).running()?.pid();
         sum.cpu_seconds += cpu_seconds(pid)?;
-        sum.rss_bytes += ResourceUsage::from_pid(pid)?.rss_bytes;
+        let usage = ResourceUsage::from_pid(pid)?;
+        sum.rss_bytes += usage.rss_bytes;
+        sum.anonymous_bytes += usage.anonymous_bytes;
     }
     Ok(sum)
 }

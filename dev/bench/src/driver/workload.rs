@@ -111,9 +111,9 @@ pub struct Summary {
 impl Summary {
     /// Parses the generator's report, which has lines such as `Requests/sec: 123.4`, `50% in 0.0012 secs.` and
     /// `99% in 0.0034 secs.` If it has several summaries, the last one counts: `watch-latency` reports puts first, then
-    /// events.
+    /// events. A report of failed requests has none, although the generator exits with 0 then.
     pub fn parse(report: &str) -> Option<Summary> {
-        let (_, last) = report.rsplit_once("\nSummary:\n")?;
+        let (_, last) = report.rsplit_once("\nSummary:\n").filter(|_| !report.contains("Error distribution:"))?;
         let after = |label: &str| {
             let line = last.lines().find_map(|line| line.trim().strip_prefix(label))?;
             line.split_whitespace().next()?.parse::<f64>().ok()
@@ -137,6 +137,7 @@ mod tests {
         let summary = Summary { requests_per_second: 4321.5, p50_ms: 1.2, p99_ms: 34.0 };
         assert_eq!(Summary::parse(report), Some(summary));
         assert_eq!(Summary::parse("error: no endpoint"), None);
+        assert_eq!(Summary::parse(&format!("{report}\nError distribution:\n  [3]\ttimed out\n")), None);
         let of_puts = "\nPut summary:\n\nSummary:\n  Requests/sec:\t10.0\n  50% in 1.0 secs.\n  99% in 2.0 secs.\n";
         assert_eq!(Summary::parse(&format!("{of_puts}\nWatch events summary:\n{report}")), Some(summary));
     }

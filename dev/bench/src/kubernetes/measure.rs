@@ -53,7 +53,8 @@ pub async fn measure(arguments: &Arguments) -> Result<Vec<Table>, Error> {
     for nodes in tenth.into_iter().chain([nodes]) {
         let mut table = Table::new(format!(
             "{} nodes and {} pods, in three members with mTLS behind one kube-apiserver ({}). The steady state lasts \
-             {seconds} s, and has one compaction. CPU time and resident memory are summed over the members.",
+             {seconds} s, and has one compaction. CPU time and memory are summed over the members. Runs of \
+             each server: {rounds}.",
             thousands(nodes.into()),
             thousands(u64::from(nodes) * PODS_PER_NODE as u64),
             version.trim(),
@@ -93,6 +94,7 @@ async fn run(flavour: Flavour, nodes: usize, duration: Duration, table: &mut Tab
             1000.0 * (after.cpu_seconds - before.cpu_seconds) / started.elapsed().as_secs_f64(),
         ),
         (lower("memory", "MiB"), after.rss_bytes as f64 / MIB),
+        (lower("anonymous memory", "MiB"), after.anonymous_bytes as f64 / MIB),
         (higher("writes", "/s"), writes.per_second()),
         (lower("failed writes", "%"), 100.0 * failed_writes as f64 / writes.millis.len() as f64),
         (lower("write p50", "ms"), percentile(&writes.millis, 50)),

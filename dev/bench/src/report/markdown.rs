@@ -87,6 +87,7 @@ impl Column<'_> {
         match *self {
             Column::Samples(server) => spread(row.samples(server), row.unit == COUNT),
             Column::RatioTo(ETCD) if row.etcd_wins() => format!("{ETCD_WINS} {}", ratio(row, ETCD)),
+            Column::RatioTo(_) if row.better == Better::Neither => MISSING.to_owned(),
             Column::RatioTo(server) => ratio(row, server),
         }
     }

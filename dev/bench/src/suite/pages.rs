@@ -25,8 +25,12 @@ struct Headline {
     metrics: &'static [&'static str],
 }
 
+const KUBERNETES_METRICS: [&str; 4] = ["CPU time", "memory", "anonymous memory", "write p99"];
+const MEMORY: &str = "Memory is resident memory. etcd's includes its mapped database, which the kernel can reclaim, and \
+    Quorate's doesn't include its page cache. Anonymous memory includes neither.";
+
 const HEADLINES: [Headline; 9] = [
-    headline("Kubernetes with 5,000 nodes", "kubernetes", "steady state", &["CPU time", "memory", "write p99"]),
+    headline("Kubernetes with 5,000 nodes", "kubernetes", "steady state", &KUBERNETES_METRICS),
     headline("One client's puts", "one-by-one", "one client's put", &["CPU time", "p50"]),
     headline("200 puts/s to all members", "one-by-one", "200 puts/s of 2 KiB", &["CPU time", "p50"]),
     headline("200 linearizable reads/s", "one-by-one", "200 linearizable reads/s", &["CPU time", "p50"]),
@@ -99,7 +103,8 @@ impl Results<'_> {
         }
         let setup = format!(
             "{} Members, clients and Kubernetes share the cores and one disk. Outside pods, both servers run with \
-             `GOMAXPROCS={}`; for a single benchmark, set `QUORATE_E2E_THREADS={1}`.",
+             `GOMAXPROCS={}`; for a single benchmark, set `QUORATE_E2E_THREADS={1}`. With more threads than cores, a \
+             lightly loaded etcd needs more CPU time than with its default. {MEMORY}",
             self.setup(),
             self.identity.threads
         );
@@ -113,8 +118,11 @@ impl Results<'_> {
 
     fn readme(&self) -> Result<String, Error> {
         let score = self.score(&format!("[etcd wins]({PAGE}#where-etcd-wins)"));
-        let mut text =
-            paragraph(&format!("{} Both run with `GOMAXPROCS={}`. {score}.", self.setup(), self.identity.threads));
+        let mut text = paragraph(&format!(
+            "{} Both run with `GOMAXPROCS={}`. {MEMORY} {score}.",
+            self.setup(),
+            self.identity.threads
+        ));
         text += &format!("\n| [Benchmark]({PAGE}) | Quorate / etcd |\n|---|---|\n");
         for headline in &HEADLINES {
             let cell = |row: &Row| {
@@ -158,7 +166,11 @@ impl Results<'_> {
 
     fn score(&self, etcd_wins: &str) -> String {
         let count = |predicate: fn(&Row) -> bool| self.rows().filter(|(_, row)| predicate(row)).count();
-        format!("Of the {} compared figures, {etcd_wins} {}", count(Row::is_compared), count(Row::etcd_wins))
+        format!(
+            "Of the {} compared figures, {etcd_wins} {}, and Quorate wins or is level in the others",
+            count(Row::is_compared),
+            count(Row::etcd_wins)
+        )
     }
 }
 
@@ -211,7 +223,7 @@ pub(super) mod tests {
             "2031-02-03",
             "96 cores",
             "| Failover after `kill -9` | write downtime | ms | 100 | 19 | 0.19× |\n",
-            "Of the 2 compared figures, etcd wins 1.",
+            "Of the 2 compared figures, etcd wins 1,",
             "| [Leader failover](#leader-failover) | SIGTERM, election timeout 1000 ms: write downtime | ms | 100 |",
             "<!-- failover -->\n`make bench BENCH=failover ARGS=",
             "<!-- soak -->\n`soak` isn't measured",
