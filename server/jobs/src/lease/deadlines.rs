@@ -35,6 +35,8 @@ struct Lease {
     has_checkpoint: bool,
     /// Whether a revocation was proposed and may take effect.
     is_revoking: bool,
+    /// Whether a revocation has failed but may still take effect. No later attempt can rule that out.
+    is_in_doubt: bool,
 }
 
 /// Result of a renewal.
@@ -134,14 +136,15 @@ impl Deadlines {
         due
     }
 
-    /// Schedules the retry of a failed revocation for time `at`. The lease can be renewed until then, unless the failed
-    /// revocation may still take effect.
+    /// Schedules the retry of a failed revocation for time `at`. The lease can be renewed until then, unless this or an
+    /// earlier revocation may still take effect.
     pub fn retry_revoke(&mut self, id: i64, at: Duration, may_take_effect: bool) {
         // A client may have revoked the lease meanwhile, and granted its ID again.
         if let Some(mut lease) = self.leases.get(&id).copied().filter(|lease| lease.is_revoking) {
             mark!("lease: failed revocation is retried");
             lease.revocation = Some(at);
-            lease.is_revoking = may_take_effect;
+            lease.is_in_doubt |= may_take_effect;
+            lease.is_revoking = lease.is_in_doubt;
             self.insert(id, lease);
         }
     }
@@ -208,7 +211,7 @@ impl Lease {
     fn new(ttl_s: i64, now: Duration, left: Duration, has_checkpoint: bool) -> Self {
         let expiry = now + left;
         let (revocation, checkpoint) = (Some(expiry + GRACE_PERIOD), now + checkpoint_delay(left));
-        Self { ttl_s, expiry, revocation, checkpoint, has_checkpoint, is_revoking: false }
+        Self { ttl_s, expiry, revocation, checkpoint, has_checkpoint, is_revoking: false, is_in_doubt: false }
     }
 
     /// Returns the remaining TTL to checkpoint in seconds, rounded up. `None` if the lease has its full TTL, has
@@ -303,6 +306,16 @@ mod tests {
     }
 
     #[test]
+    fn refused_retry_does_not_make_lease_renewable_while_first_revocation_may_commit() {
+        let mut deadlines = granted(&[(1, 2)]);
+        for may_take_effect in [true, false] {
+            assert_eq!(deadlines.revoke(s(4), ALL), [1]);
+            deadlines.retry_revoke(1, s(4), may_take_effect);
+        }
+        assert_eq!(deadlines.renew(1, s(4)), Renewal::Revoking);
+    }
+
+    #[test]
     fn expired_leases_are_revoked_in_expiry_order_up_to_limit() {
         let mut deadlines = granted(&[(1, 4), (2, 2), (3, 3)]);
         assert_eq!(deadlines.revoke(s(9), 2), [2, 3]);
@@ -373,11 +386,12 @@ mod tests {
         prop::collection::vec(step, 0..120)
     }
 
-    /// Reference model of a lease: its TTL, its last renewal, and whether a revocation may take effect.
+    /// Reference model of a lease: its TTL, its last renewal, and how many revocations may take effect.
     struct ModelLease {
         ttl: i64,
         since: Duration,
-        is_revoking: bool,
+        revocations: usize,
+        is_in_flight: bool,
     }
 
     proptest! {
@@ -390,7 +404,7 @@ mod tests {
                 match step {
                     Step::Grant(id, ttl) => {
                         deadlines.apply(LeaseChange::Granted { id, ttl }, now);
-                        model.insert(id, ModelLease { ttl, since: now, is_revoking: false });
+                        model.insert(id, ModelLease { ttl, since: now, revocations: 0, is_in_flight: false });
                     }
                     Step::Revoked(id) => {
                         deadlines.apply(LeaseChange::Revoked { id }, now);
@@ -400,7 +414,7 @@ mod tests {
                         let renewal = deadlines.renew(id, now);
                         match model.get_mut(&id) {
                             None => prop_assert_eq!(renewal, Renewal::NotFound),
-                            Some(lease) if lease.is_revoking => prop_assert_eq!(renewal, Renewal::Revoking),
+                            Some(lease) if lease.revocations > 0 => prop_assert_eq!(renewal, Renewal::Revoking),
                             Some(lease) => {
                                 let renewed = Renewal::Renewed { ttl_s: lease.ttl };
                                 prop_assert!(renewal == Renewal::StaleCheckpoint || renewal == renewed);
@@ -415,19 +429,20 @@ mod tests {
                         for id in &revoked {
                             let lease = model.get_mut(id).unwrap();
                             prop_assert!(now >= lease.since + s(lease.ttl as u64) + GRACE_PERIOD);
-                            lease.is_revoking = true;
+                            (lease.revocations, lease.is_in_flight) = (lease.revocations + 1, true);
                         }
                     }
                     Step::Fail(id, may_take_effect) => {
-                        if let Some(lease) = model.get_mut(&id).filter(|lease| lease.is_revoking) {
+                        if let Some(lease) = model.get_mut(&id).filter(|lease| lease.is_in_flight) {
                             deadlines.retry_revoke(id, now, may_take_effect);
-                            lease.is_revoking = may_take_effect;
+                            lease.revocations -= usize::from(!may_take_effect);
+                            lease.is_in_flight = false;
                         }
                     }
                     Step::Checkpoint(limit) => {
                         for (id, remaining) in deadlines.take_checkpoints(now, limit) {
                             let lease = &model[&id];
-                            prop_assert!(!lease.is_revoking && (1..lease.ttl).contains(&remaining));
+                            prop_assert!(lease.revocations == 0 && (1..lease.ttl).contains(&remaining));
                             prop_assert!(s(remaining as u64) >= (lease.since + s(lease.ttl as u64)).saturating_sub(now));
                         }
                     }
@@ -437,7 +452,7 @@ mod tests {
             let mut rest = deadlines.revoke(now + s(10), ALL);
             rest.sort_unstable();
             rest.dedup();
-            prop_assert!(model.iter().filter(|(_, lease)| !lease.is_revoking).all(|(id, _)| rest.contains(id)));
+            prop_assert!(model.iter().filter(|(_, lease)| !lease.is_in_flight).all(|(id, _)| rest.contains(id)));
             prop_assert!(rest.iter().all(|id| model.contains_key(id)));
         }
     }
