@@ -170,3 +170,51 @@ impl NewRows {
         if is_corrupt { Err(crate::open::corrupt(Family::Key)) } else { Ok(new) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_machine::disk::MemoryDisk;
+
+    use super::*;
+    use crate::backend::MemoryBackend;
+    use crate::integrity::checksums::Checksums;
+    use crate::kv::{revision::Revision, row::KeyValueRef};
+    use crate::state::State;
+
+    /// Returns a store of eight rows whose keys take half a block each, and a writer without a log.
+    fn store(disk: &MemoryDisk) -> (Arc<Shared>, LogWriter) {
+        let backend = Arc::new(MemoryBackend::default());
+        let rows = (2..10).map(|main| {
+            let pair = KeyValueRef { key: &vec![main as u8; BLOCK_BYTES / 2], ..KeyValueRef::default() }.encode();
+            (RowKey::put(Revision::new(main, 0)), pair)
+        });
+        backend.write(Batch { rows: rows.collect(), ..Batch::default() }).unwrap();
+        let mut state = State::new(backend.clone());
+        (state.revision, state.rows_bytes) = (9, 1 << 30);
+        let shared = Shared::new(state, Checksums::restore(&*backend, 0).unwrap(), Options::default(), None);
+        (shared, LogWriter::new(Some(LogDir { disk: Arc::new(disk.clone()), path: "/log".into() }), None))
+    }
+
+    #[test]
+    fn log_resumes_soon_after_a_full_disk() {
+        let disk = MemoryDisk::default();
+        let (shared, mut writer) = store(&disk);
+        let mut has_log_after_step = || writer.step(&shared).map(|_| writer.log.is_some()).unwrap();
+        assert!(has_log_after_step());
+        disk.set_full(true);
+        assert!((0..100).all(|_| !has_log_after_step()));
+        disk.set_full(false);
+        assert!(!has_log_after_step(), "the attempts get rarer");
+        assert!((0..MAX_SKIPPED_STEPS).any(|_| has_log_after_step()));
+    }
+
+    #[test]
+    fn full_blocks_are_fsynced_before_the_log_has_caught_up() {
+        let disk = MemoryDisk::default();
+        let (shared, mut writer) = store(&disk);
+        assert!(matches!(writer.step(&shared), Ok(NextStep::Pause(_))));
+        assert!(disk.crash(|| false).content("/log/1".as_ref()).unwrap().len() >= BLOCK_BYTES);
+    }
+}

@@ -252,3 +252,27 @@ pub(crate) fn hash(snapshot: &dyn View) -> Result<u32, Error> {
 fn corrupt(at: Revision) -> Error {
     Error::Corrupt(format!("the row at {at} cannot be read"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::backend::{Backend, Batch, MemoryBackend};
+
+    #[test]
+    fn large_values_are_not_buffered_together() {
+        let backend = Arc::new(MemoryBackend::default());
+        let pair = KeyValueRef { key: b"key", value: &vec![0; CHUNK_BYTES], ..KeyValueRef::default() }.encode();
+        let rows = (2..10).map(|main| (RowKey::put(Revision::new(main, 0)), pair.clone())).collect();
+        backend.write(Batch { rows, ..Batch::default() }).unwrap();
+        let (state, chunks) = (State::new(backend.clone()), Cell::new(0));
+        hash_rows(&*backend, 10, 10, 10, None, None, |chunk| {
+            chunks.set(chunks.get() + 1);
+            chunk(&state)
+        })
+        .unwrap();
+        assert!(chunks.get() >= 8, "{chunks:?}");
+    }
+}
