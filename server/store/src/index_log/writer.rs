@@ -175,7 +175,7 @@ impl NewRows {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_machine::disk::MemoryDisk;
+    use quorate_machine::disk::{Disk, MemoryDisk};
 
     use super::*;
     use crate::backend::MemoryBackend;
@@ -215,6 +215,7 @@ mod tests {
         let disk = MemoryDisk::default();
         let (shared, mut writer) = store(&disk);
         assert!(matches!(writer.step(&shared), Ok(NextStep::Pause(_))));
+        disk.sync_dir("/".as_ref()).unwrap();
         assert!(disk.crash(|| false).content("/log/1".as_ref()).unwrap().len() >= BLOCK_BYTES);
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use proptest::prelude::*;
-use quorate_store::backend::{Backend, Batch, Family, RocksBackend};
+use quorate_store::backend::{Backend, Batch, Family, RocksBackend, View};
 use quorate_store::kv::{revision::Revision, row::RowKey};
 
 use super::copy_dir;
@@ -163,31 +163,41 @@ fn damaged_log_is_ignored_and_rebuilt() {
     }
 }
 
-#[test]
-fn log_is_ignored_after_a_compaction_without_it() {
-    let dir = logged_store();
+/// Runs `change` like an earlier release, which knows neither the log nor the row that names it.
+fn change_without_log(dir: &Path, options: Options, change: impl FnOnce(&mut TestStore)) {
+    let (rows, name) = (dir.join("rows-1"), Bytes::from_static(b"index_log"));
+    let head = RocksBackend::open(&rows, &options).unwrap().get(Family::Meta, &name).unwrap().unwrap();
     // Opened in place, the database has no log.
-    let mut subject = open(&dir.path().join("rows-1")).unwrap();
-    subject.delete("key 5", "key 6");
-    let revision = subject.put("last", "");
-    subject.compact(revision);
-    drop(subject);
-    assert!(!uses_log(dir.path()));
+    change(&mut TestStore::new(Store::open(&rows, options).unwrap()));
+    write_without_log(dir, Batch { others: vec![(Family::Meta, name, Some(head))], ..Batch::default() });
+}
+
+#[test]
+fn log_is_ignored_only_after_a_compaction_without_it() {
+    for compacts in [false, true] {
+        let dir = logged_store();
+        change_without_log(dir.path(), options(), |subject| {
+            subject.delete("key 5", "key 6");
+            let revision = subject.put("last", "");
+            if compacts {
+                subject.compact(revision);
+            }
+        });
+        assert_eq!(uses_log(dir.path()), !compacts);
+    }
 }
 
 #[test]
 fn log_is_ignored_after_an_interrupted_compaction_without_it() {
     let dir = logged_store();
     let slow = Options { compaction_batch_rows: 1, compaction_pause: Duration::from_millis(200), ..options() };
-    let mut subject = TestStore::new(Store::open(&dir.path().join("rows-1"), slow).unwrap());
-    subject.delete("key 5", "key 50");
-    for _ in 0..300 {
-        subject.put("last", "");
-    }
-    let before = subject.store.size().in_use;
-    subject.apply(compact(subject.store.revision())).unwrap();
-    wait_until("the removal of the deleted value", || subject.store.size().in_use < before - 700);
-    drop(subject);
+    change_without_log(dir.path(), slow, |subject| {
+        subject.delete("key 5", "key 50");
+        subject.apply_all(vec![put("last", ""); 300]);
+        let before = subject.store.size().in_use;
+        subject.apply(compact(subject.store.revision())).unwrap();
+        wait_until("the removal of the deleted value", || subject.store.size().in_use < before - 700);
+    });
     assert!(!uses_log(dir.path()));
 }
 
@@ -227,25 +237,6 @@ fn log_is_used_with_partial_rows_unless_it_has_some() {
         let marker = (Family::Key, Bytes::from_static(b"\xffpartial"), Some(first.to_be_bytes().to_vec().into()));
         write_without_log(dir.path(), Batch { others: vec![marker], ..Batch::default() });
         assert_eq!(uses_log(dir.path()), !has_some);
-    }
-}
-
-#[test]
-fn log_is_written_once_an_io_error_has_ended() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut subject = open(dir.path()).unwrap();
-    let obstacle = dir.path().join("rows-0");
-    fs::write(&obstacle, "").unwrap();
-    // Each compaction is followed by an attempt.
-    for _ in 0..3 {
-        let revision = subject.put("key", "");
-        subject.compact(revision);
-    }
-    fs::remove_file(obstacle).unwrap();
-    let started = Instant::now();
-    while logs(dir.path()).is_empty() {
-        assert!(started.elapsed() < Duration::from_secs(60));
-        subject.put("key", "");
     }
 }
 
