@@ -91,9 +91,17 @@ impl Deadlines {
             }
             LeaseChange::Checkpointed { id, remaining_ttl } => {
                 if let Some(lease) = self.leases.get_mut(&id) {
-                    lease.has_checkpoint = remaining_ttl > 0;
+                    lease.has_checkpoint |= remaining_ttl > 0;
                 }
             }
+        }
+    }
+
+    /// Records that the newest checkpoint entry has cleared a lease's checkpoint. [`Self::apply`] can't tell: an entry
+    /// that has timed out may be applied while a later checkpoint is in flight.
+    pub fn clear_checkpoint(&mut self, id: i64) {
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.has_checkpoint = false;
         }
     }
 
@@ -348,6 +356,8 @@ mod tests {
         deadlines.apply(LeaseChange::Checkpointed { id: 1, remaining_ttl: 20 }, s(41));
         assert_eq!(deadlines.renew(1, s(41)), Renewal::StaleCheckpoint);
         deadlines.apply(LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 }, s(41));
+        assert_eq!(deadlines.renew(1, s(41)), Renewal::StaleCheckpoint, "that entry may precede the checkpoint");
+        deadlines.clear_checkpoint(1);
         assert_eq!(deadlines.renew(1, s(41)), Renewal::Renewed { ttl_s: 60 });
         let mut restored = Deadlines::restore(&[stored(1, 60, 20)], s(0), s(1));
         assert_eq!(restored.renew(1, s(0)), Renewal::StaleCheckpoint);

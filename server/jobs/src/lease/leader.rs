@@ -207,7 +207,7 @@ impl TermState<'_> {
     fn enqueue(&mut self, arrived: &mut Vec<Request>) {
         let now = self.now();
         for request in arrived.drain(..) {
-            if let LeaseOp::Renew(id) = request.op {
+            if let Some(id) = request.renewed_lease() {
                 // Renew the lease on arrival, so that it can't expire while a quorum confirms this member's leadership.
                 // It is renewed again when the response is sent.
                 self.deadlines.renew(id, now);
@@ -255,10 +255,7 @@ impl TermState<'_> {
             return;
         }
         self.is_checkpointing = true;
-        let removed = renewals.iter().filter_map(|request| match request.op {
-            LeaseOp::Renew(id) => Some((id, 0)),
-            LeaseOp::TimeToLive(_) | LeaseOp::CheckpointAll => None,
-        });
+        let removed = renewals.iter().filter_map(Request::renewed_lease).map(|id| (id, 0));
         // A lease may be both due for a checkpoint and just renewed. Renewals (remaining TTL 0) come last, so that its
         // checkpoint ends up cleared.
         let checkpoints = due.into_iter().chain(removed);
@@ -288,7 +285,12 @@ impl TermState<'_> {
                 self.is_checkpointing = false;
                 self.apply_changes();
                 match outcome {
-                    Ok(_) => renewals.into_iter().for_each(|request| self.serve(request)),
+                    Ok(_) => {
+                        for id in renewals.iter().filter_map(Request::renewed_lease) {
+                            self.deadlines.clear_checkpoint(id);
+                        }
+                        renewals.into_iter().for_each(|request| self.serve(request));
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "failed to checkpoint leases");
                         renewals.into_iter().for_each(|request| request.respond(Err(clone_error(&error))));
@@ -381,6 +383,13 @@ impl TermState<'_> {
 }
 
 impl Request {
+    fn renewed_lease(&self) -> Option<i64> {
+        match self.op {
+            LeaseOp::Renew(id) => Some(id),
+            LeaseOp::TimeToLive(_) | LeaseOp::CheckpointAll => None,
+        }
+    }
+
     fn respond(self, response: super::lessor::LeaseResult) {
         // The caller may have stopped waiting.
         let _ = self.response_tx.send(response);
