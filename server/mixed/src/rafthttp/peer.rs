@@ -67,8 +67,8 @@ struct State {
     accepts_posts: bool,
     /// The streams to the peer by [`Stream`], each with the server that requested it.
     streams: [Option<(queue::Sender, Server)>; 2],
-    /// The streams from before the peer was unresponsive. They may be half-open, so they are used only until new
-    /// connections work.
+    /// The streams from before the peer or this member was unresponsive. They may be half-open, so they are used only
+    /// until new connections work.
     suspect: [Option<(queue::Sender, Server)>; 2],
 }
 
@@ -286,8 +286,9 @@ impl Peer {
 
     /// Ends a silent stream only once a new connection succeeds, which an expired certificate may prevent.
     async fn next_chunk(&self, stream: Stream, body: &mut BodyDataStream) -> Option<Result<Bytes, axum::Error>> {
-        let inactivity = self.local.options.timing.inactivity;
+        let (inactivity, started) = (self.local.options.timing.inactivity, Instant::now());
         if let Ok(chunk) = timeout(STALLED_AFTER.min(inactivity), body.next()).await {
+            self.notice_pause(stream, started);
             return chunk;
         }
         if self.state.lock().last_post.is_none_or(|posted| posted.elapsed() > STALLED_AFTER) {
@@ -295,6 +296,7 @@ impl Peer {
         }
         if let Ok(chunk) = timeout(inactivity.saturating_sub(STALLED_AFTER), body.next()).await {
             self.set_stall(stream, Stall::None);
+            self.notice_pause(stream, started);
             return chunk;
         }
         if stream == Stream::Message {
@@ -309,6 +311,15 @@ impl Peer {
             self.on_active();
         }
         Some(chunk)
+    }
+
+    /// A read that has outlasted its timeout shows that this process was paused. The peer's data has waited in the
+    /// socket, but a firewall may have dropped the connections on which only this member sends.
+    fn notice_pause(&self, stream: Stream, read_started: Instant) {
+        if stream == Stream::Message && read_started.elapsed() > self.local.options.timing.inactivity {
+            self.state.lock().suspect_streams();
+            self.activity_changed.notify_one();
+        }
     }
 
     /// Keeps the connection, because etcd may take seconds for the DNS lookups of another.
