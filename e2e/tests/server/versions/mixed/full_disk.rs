@@ -141,6 +141,8 @@ async fn leader_without_space_for_copy_of_database_brings_new_voter_up_to_date()
     retry("the promotion", async || client.member_promote(mixed.ids[&2]).await).await;
     assert!(mixed.logged(1, "sent database snapshot") > 0);
     retry("a put", async || client.put("new", "", None).await).await;
+    // If the snapshot contains etcd's own publication, etcd serves only after that request's timeout.
+    mixed.cluster.member(2).ready().await.unwrap();
     assert_eq!(mixed.client(2).await.get("79", None).await.unwrap().kvs()[0].value(), value);
 }
 
