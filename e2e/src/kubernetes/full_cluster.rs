@@ -64,6 +64,7 @@ pub struct Builder {
     stack: IpStack,
     datastore: Datastore,
     images: Vec<Image>,
+    has_pod_cgroups: bool,
 }
 
 impl Builder {
@@ -91,6 +92,12 @@ impl Builder {
         self
     }
 
+    /// Turns on kubelet's `cgroupsPerQOS`. Without it, kubelet panics when a pod's memory is resized.
+    pub fn pod_cgroups(mut self) -> Builder {
+        self.has_pod_cgroups = true;
+        self
+    }
+
     /// Starts everything, and waits until all nodes are ready and the DNS server is available.
     pub async fn start(self) -> Result<Kubernetes, Error> {
         // All processes that this thread starts from now on inherit the slack.
@@ -111,7 +118,7 @@ impl Builder {
         users.extend((1..=self.nodes).map(|number| User::Kubelet(node::name(number))));
         let credentials = Credentials::write(&dir.path().join("access"), &users, self.stack)?;
         let mut nodes = (1..=self.nodes)
-            .map(|number| Node::prepare(number, self.nodes, self.stack, dir.path(), &logs))
+            .map(|number| Node::prepare(number, self.nodes, self.stack, self.has_pod_cgroups, dir.path(), &logs))
             .collect::<Result<Vec<Node>, Error>>()?;
 
         let mut images = vec![Image::Pause, Image::Coredns];
@@ -175,7 +182,13 @@ async fn start_control_plane(
 impl Kubernetes {
     /// Returns the default settings: one node, IPv4, and upstream's etcd as the datastore.
     pub fn builder() -> Builder {
-        Builder { nodes: 1, stack: IpStack::V4, datastore: Datastore::Upstream, images: Vec::new() }
+        Builder {
+            nodes: 1,
+            stack: IpStack::V4,
+            datastore: Datastore::Upstream,
+            images: Vec::new(),
+            has_pod_cgroups: false,
+        }
     }
 
     /// Returns the client for the API server.

@@ -93,7 +93,7 @@ impl KubeadmCluster {
         let network = Sandbox::start("the network", SandboxKind::Network, &log, &script, &[BRIDGE]).await?;
         let (mut kubelets, mut hosts, mut proxies) = (Vec::new(), Vec::<Host>::new(), Vec::new());
         for number in 1..=nodes {
-            let mut node = Node::prepare(number, nodes, STACK, dir.path(), &logs)?;
+            let mut node = Node::prepare(number, nodes, STACK, false, dir.path(), &logs)?;
             node.boot_with(&network, &[Image::Pause, Image::ControlPlane, Image::Etcd36, image]).await?;
             let (config_dir, logs) = (dir.path().join(node.name()).join("kubernetes"), logs.join(node.name()));
             let host = Host { node, number, config_dir };
@@ -211,7 +211,7 @@ impl Host {
         self.kubeadm(&["init", "phase", "kubeconfig", "kubelet", "--config", CONFIG]).await?;
         self.run("sh", &["-ec", INSTANCE_CONFIG_SCRIPT, "sh", settings::CONTAINERD_SOCKET]).await?;
         let config = self.config_dir.join("kubelet.yaml");
-        let common = settings::kubelet(self.number, Path::new("/dev/null"), STACK);
+        let common = settings::kubelet(self.number, Path::new("/dev/null"), STACK, false);
         write(&config, &format!("{common}staticPodPath: {MANIFESTS}\nfileCheckFrequency: 1s\n"))?;
         let mut kubelet = self.command(&tool("kubelet")?)?;
         kubelet.arg("--config").arg(config).arg("--kubeconfig=/etc/kubernetes/kubelet.conf");

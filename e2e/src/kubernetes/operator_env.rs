@@ -290,9 +290,13 @@ impl OperatorEnv {
 /// Starts a Kubernetes cluster with the CRDs, but no operator. Its nodes have the images of the server and the
 /// operator, and `images`.
 pub async fn start_kubernetes(nodes: usize, images: &[Image]) -> Result<Arc<Kubernetes>, Error> {
-    let image = Image::server(Flavour::under_test());
-    let builder = Kubernetes::builder().nodes(nodes).image(image).image(Image::Operator);
-    let kubernetes = images.iter().fold(builder, |builder, image| builder.image(*image)).start().await?;
+    let builder = Kubernetes::builder().nodes(nodes);
+    start_with_crds(images.iter().fold(builder, |builder, image| builder.image(*image))).await
+}
+
+/// Like [`start_kubernetes`], with other settings.
+pub async fn start_with_crds(builder: super::full_cluster::Builder) -> Result<Arc<Kubernetes>, Error> {
+    let kubernetes = builder.image(Image::server(Flavour::under_test())).image(Image::Operator).start().await?;
     let dir = binaries::repository().join("crds").display().to_string();
     kubernetes.kubectl(&["apply", "--server-side", "--filename", &dir]).await?.success()?;
     for kind in ["etcdclusters", "etcdmembers", "etcdbackups", "etcdbackupschedules", "etcdrestores", "etcdusers"] {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorate_e2e::kubernetes::operator_env::start_kubernetes;
+use quorate_e2e::kubernetes::operator_env::{start_kubernetes, start_with_crds};
 use quorate_e2e::kubernetes::{Image, Kubernetes, OperatorEnv, bucket};
 
 use crate::data::{backup, disaster, edits, join, migrate, pvc_deletion, takeover};
@@ -92,9 +92,14 @@ async fn clusters_are_adopted_change_storage_and_return_from_their_manifests() {
         &kubernetes,
         "adoption" => join::statefulset_is_adopted_and_changes_storage_although_operator_is_killed,
         "disaster" => disaster::same_manifests_bring_cluster_back_from_pvcs_and_from_store,
-        "resize" => edits::memory_is_resized_in_place_where_kubernetes_allows_it,
     )
     .await;
+}
+
+#[tokio::test]
+async fn pods_are_resized_in_place() {
+    let kubernetes = start_with_crds(Kubernetes::builder().pod_cgroups()).await.unwrap();
+    in_namespaces!(&kubernetes, "resize" => edits::memory_is_resized_in_place_where_kubernetes_allows_it).await;
 }
 
 #[tokio::test]

@@ -79,7 +79,14 @@ struct Machine {
 
 impl Node {
     /// Prepares node `number` of `count`, counted from 1. Starts nothing.
-    pub(super) fn prepare(number: usize, count: usize, stack: IpStack, dir: &Path, logs: &Path) -> Result<Node, Error> {
+    pub(super) fn prepare(
+        number: usize,
+        count: usize,
+        stack: IpStack,
+        has_pod_cgroups: bool,
+        dir: &Path,
+        logs: &Path,
+    ) -> Result<Node, Error> {
         let name = name(number);
         // cgroups are shared with other tests on this machine. The directory's name is unique.
         let unique = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -99,7 +106,7 @@ impl Node {
         write(&resolver, "")?;
         write(&node.dir.join("containerd.toml"), &settings::containerd(&node.dir.join("cni")))?;
         write(&node.dir.join("cni/pods.conflist"), &settings::cni(number, stack))?;
-        write(&node.dir.join("kubelet.yaml"), &settings::kubelet(number, &resolver, stack))?;
+        write(&node.dir.join("kubelet.yaml"), &settings::kubelet(number, &resolver, stack, has_pod_cgroups))?;
         Ok(node)
     }
 

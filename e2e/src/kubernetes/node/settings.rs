@@ -63,7 +63,7 @@ pub(crate) fn kubelet_feature_gates(binary: &Path) -> Result<Option<&'static str
 }
 
 /// Returns kubelet's configuration.
-pub(crate) fn kubelet(node: usize, resolver: &Path, stack: IpStack) -> String {
+pub(crate) fn kubelet(node: usize, resolver: &Path, stack: IpStack, has_pod_cgroups: bool) -> String {
     let (address, dns, domain) = (stack.primary().node(node), stack.primary().dns_service(), network::DOMAIN);
     let resolver = resolver.display();
     format!(
@@ -81,7 +81,7 @@ nodeLeaseDurationSeconds: {LEASE_S}
 failCgroupV1: false
 failSwapOn: false
 cgroupDriver: cgroupfs
-cgroupsPerQOS: false
+cgroupsPerQOS: {has_pod_cgroups}
 enforceNodeAllocatable: []
 localStorageCapacityIsolation: false
 oomScoreAdj: 0
