@@ -45,15 +45,16 @@ pub struct Sample {
 }
 
 impl Sample {
-    fn figures(self) -> [(Metric<'static>, f64); 5] {
+    fn figures(self, workload: &Workload) -> impl Iterator<Item = (Metric<'static>, f64)> {
         let Sample { summary: Summary { requests_per_second, p50_ms, p99_ms }, cpu_us, rss_mib } = self;
-        [
-            (higher("throughput", "/s"), requests_per_second),
+        // A workload with many events per call fixes the throughput itself.
+        let throughput = (workload.responses_per_call == 1).then(|| (higher("throughput", "/s"), requests_per_second));
+        throughput.into_iter().chain([
             (lower("p50", "ms"), p50_ms),
             (lower("p99", "ms"), p99_ms),
             (lower("CPU time per request", "µs"), cpu_us),
             (lower("memory", "MiB"), rss_mib),
-        ]
+        ])
     }
 }
 
@@ -84,9 +85,7 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
             clusters.sort_by_key(|(flavour, _)| *flavour != first);
             for (flavour, cluster) in &mut clusters {
                 let sample = run(&workload, cluster, arguments.scale).await?;
-                // The first figure is the throughput, which a workload with many events per call fixes itself.
-                let figures = sample.figures().into_iter().skip(usize::from(workload.responses_per_call > 1));
-                table.record(workload.name, column(*flavour), figures);
+                table.record(workload.name, column(*flavour), sample.figures(&workload));
             }
         }
     }

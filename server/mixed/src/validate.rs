@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request as Op};
-use quorate_store::auth::{is_grantable, name};
+use quorate_store::auth::{AuthError, is_grantable, name};
 use tonic::Status;
 
 pub fn request(request: &pb::InternalRaftRequest) -> Result<(), Status> {
@@ -15,7 +15,7 @@ pub fn request(request: &pb::InternalRaftRequest) -> Result<(), Status> {
     }
     // Only etcd before 3.5.8 would grant it, and the release of an absent member isn't known.
     if request.auth_role_grant_permission.iter().flat_map(|grant| &grant.perm).any(|perm| !is_grantable(perm)) {
-        return Err(Status::invalid_argument("etcdserver: invalid auth management"));
+        return Err(Status::invalid_argument(format!("etcdserver: {}", AuthError::InvalidManagement)));
     }
     // etcd would look up the escaped name, and find nothing.
     if let Some(escaped) = name::find_escaped(request) {

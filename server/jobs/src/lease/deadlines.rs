@@ -33,8 +33,6 @@ struct Lease {
     checkpoint: Duration,
     /// Whether the store has a checkpoint for the lease, or one is in flight.
     has_checkpoint: bool,
-    /// Whether a revocation was proposed and may take effect.
-    is_revoking: bool,
     /// Whether a revocation has failed but may still take effect. No later attempt can rule that out.
     is_in_doubt: bool,
 }
@@ -108,7 +106,7 @@ impl Deadlines {
     /// Resets a lease to its full TTL.
     pub fn renew(&mut self, id: i64, now: Duration) -> Renewal {
         let Some(&lease) = self.leases.get(&id) else { return Renewal::NotFound };
-        if lease.is_revoking {
+        if lease.is_revoking() {
             mark!("lease: renewal meets a revocation in flight");
             return Renewal::Revoking;
         }
@@ -137,7 +135,6 @@ impl Deadlines {
             if let Some(mut lease) = self.remove(id) {
                 debug_assert!(lease.revocation.is_some_and(|at| at <= now), "a renewal replaces the old deadline");
                 lease.revocation = None;
-                lease.is_revoking = true;
                 self.insert(id, lease);
             }
         }
@@ -148,11 +145,10 @@ impl Deadlines {
     /// earlier revocation may still take effect.
     pub fn retry_revoke(&mut self, id: i64, at: Duration, may_take_effect: bool) {
         // A client may have revoked the lease meanwhile, and granted its ID again.
-        if let Some(mut lease) = self.leases.get(&id).copied().filter(|lease| lease.is_revoking) {
+        if let Some(mut lease) = self.leases.get(&id).copied().filter(|lease| lease.is_revoking()) {
             mark!("lease: failed revocation is retried");
             lease.revocation = Some(at);
             lease.is_in_doubt |= may_take_effect;
-            lease.is_revoking = lease.is_in_doubt;
             self.insert(id, lease);
         }
     }
@@ -169,7 +165,7 @@ impl Deadlines {
         let mut checkpoints = Vec::with_capacity(due.len());
         for id in due {
             if let Some(mut lease) = self.remove(id) {
-                debug_assert!(lease.checkpoint <= now && !lease.is_revoking, "lease {id} has no checkpoint due");
+                debug_assert!(lease.checkpoint <= now && !lease.is_revoking(), "lease {id} has no checkpoint due");
                 lease.checkpoint = now + CHECKPOINT_INTERVAL;
                 if let Some(remaining_s) = lease.checkpoint_ttl(now) {
                     lease.has_checkpoint = true;
@@ -193,12 +189,11 @@ impl Deadlines {
     }
 
     fn insert(&mut self, id: i64, lease: Lease) {
-        debug_assert!(lease.revocation.is_some() || lease.is_revoking, "lease {id} would never expire");
         self.remove(id);
         if let Some(at) = lease.revocation {
             self.revocations.insert((at, id));
         }
-        if !lease.is_revoking {
+        if !lease.is_revoking() {
             self.checkpoints.insert((lease.checkpoint, id));
         }
         self.leases.insert(id, lease);
@@ -219,7 +214,12 @@ impl Lease {
     fn new(ttl_s: i64, now: Duration, left: Duration, has_checkpoint: bool) -> Self {
         let expiry = now + left;
         let (revocation, checkpoint) = (Some(expiry + GRACE_PERIOD), now + checkpoint_delay(left));
-        Self { ttl_s, expiry, revocation, checkpoint, has_checkpoint, is_revoking: false, is_in_doubt: false }
+        Self { ttl_s, expiry, revocation, checkpoint, has_checkpoint, is_in_doubt: false }
+    }
+
+    /// Whether a revocation was proposed and may take effect.
+    fn is_revoking(self) -> bool {
+        self.revocation.is_none() || self.is_in_doubt
     }
 
     /// Returns the remaining TTL to checkpoint in seconds, rounded up. `None` if the lease has its full TTL, has
@@ -227,7 +227,7 @@ impl Lease {
     fn checkpoint_ttl(self, now: Duration) -> Option<i64> {
         let left = self.expiry.checked_sub(now)?;
         let left_s = i64::try_from(left.as_secs()).ok()? + i64::from(left.subsec_nanos() > 0);
-        (!self.is_revoking && (1..self.ttl_s).contains(&left_s)).then_some(left_s)
+        (!self.is_revoking() && (1..self.ttl_s).contains(&left_s)).then_some(left_s)
     }
 }
 

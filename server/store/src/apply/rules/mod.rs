@@ -25,11 +25,13 @@ impl From<EtcdVersion> for Rules {
 
 /// Marks a release series that doesn't have a change.
 const NEVER: u32 = u32::MAX;
+/// The patch releases of 3.5, 3.6 and 3.7 with the latest change.
+const LATEST_CHANGE: [u32; 3] = [33, 14, 1];
 
 impl Rules {
     /// Returns the first patch release of the same series that has all of that series' changes.
     pub fn strictest_patch(version: EtcdVersion) -> EtcdVersion {
-        EtcdVersion { patch: of_series(version.minor, [33, 14, 1]), ..version }
+        EtcdVersion { patch: of_series(version.minor, LATEST_CHANGE), ..version }
     }
 
     pub(crate) fn is_etcd(self) -> bool {
@@ -110,6 +112,10 @@ impl Rules {
 
     /// Returns whether these rules have a change that appeared in the given patch releases of 3.5, 3.6 and 3.7.
     fn since(self, patches: [u32; 3]) -> bool {
+        debug_assert!(
+            patches.into_iter().zip(LATEST_CHANGE).all(|(patch, latest)| patch <= latest || patch == NEVER),
+            "raise LATEST_CHANGE to {patches:?}"
+        );
         match self {
             Self::Native => true,
             Self::Etcd { minor, patch } => patch >= of_series(minor, patches),
