@@ -45,11 +45,13 @@ pub async fn follow(raft: Handle, transport: Transport) {
     }
 }
 
-/// Returns `None` while a member that may run etcd is disconnected. Members would disagree on its version.
+/// Returns a newer version only while all members that may run etcd are connected. Otherwise members would disagree.
 fn oldest_etcd(raft: &Handle, transport: &Transport) -> Option<EtcdVersion> {
     let (peers, members) = (transport.peers(), raft.status().members);
     let others =
         members.iter().filter(|member| member.id != raft.identity().member_id).map(|member| peers.get(&member.id));
     let etcd = others.filter(|peer| peer.is_none_or(|peer| !peer.is_quorate));
-    etcd.map(|peer| peer?.active_since.and(Some(peer?.version))).min()?
+    let versions = etcd.map(|peer| peer?.active_since.and(Some(peer?.version)));
+    let older = versions.clone().flatten().filter(|version| Some(*version) < raft.capabilities().etcd_version);
+    older.min().or(versions.min().flatten())
 }

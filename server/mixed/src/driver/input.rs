@@ -4,6 +4,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use prost::Message as _;
 use quorate_consensus::WalExcess;
+use quorate_format::position::Position;
 use quorate_takeover::etcd::v2_store;
 use quorate_wal::{Entry, EntryKind};
 use tokio::time::Instant;
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 use super::{Command, Driver, Error, Exit, Storage};
 use crate::message::{Kind, entry_from_wire};
 use crate::rafthttp::Event;
+use crate::version;
 
 /// etcd queues this many appends in the stream of a silent follower, whatever it purges meanwhile.
 const MAX_STREAM_LAG: u64 = 512;
@@ -48,7 +50,11 @@ impl Driver {
     pub(super) async fn on_event(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Message(message) => match message.kind() {
-                Kind::Prop => message.entries.into_iter().for_each(|entry| self.on_proposal(entry_from_wire(entry))),
+                Kind::Prop => {
+                    let marker = self.marker_for_older_etcd(message.from);
+                    let proposals = message.entries.into_iter().map(entry_from_wire);
+                    marker.into_iter().chain(proposals).for_each(|entry| self.on_proposal(entry));
+                }
                 // Useless without its database.
                 Kind::Snap => {}
                 // Its sender has timed out waiting for this election, and would depose the winner.
@@ -118,6 +124,15 @@ impl Driver {
         if is_due && self.raft.is_leader() && self.transport.peers().values().all(|peer| peer.version.minor == 5) {
             self.raft.propose(EntryKind::Normal, v2_store::Request::sync(Timestamp::now()).encode_to_vec().into());
         }
+    }
+
+    /// A proposal must be applied by the rules of its sender, so it can't wait for [`version::follow`].
+    fn marker_for_older_etcd(&self, sender: u64) -> Option<Entry> {
+        let peer = self.transport.peers().remove(&sender)?;
+        (!peer.is_quorate && peer.version < self.storage.state().etcd_version).then(|| {
+            let data = version::marker(self.handle.next_request_id(), peer.version).encode_to_vec().into();
+            Entry { kind: EntryKind::Normal, position: Position::default(), data }
+        })
     }
 
     fn on_proposal(&mut self, entry: Entry) {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use etcd_client::{LeaseGrantOptions, Permission};
+use etcd_client::{Client, ConnectOptions, LeaseGrantOptions, Permission, PutOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
@@ -100,12 +100,13 @@ async fn finalize_is_refused_while_one_member_is_behind_http1_proxy() {
     mixed.wait_for_stage(Stage::Native).await;
 }
 
-/// Restores a snapshot of the first member onto all three. Returns their `--initial-cluster`.
+/// Restores a snapshot of the first member onto all members. Returns their `--initial-cluster`.
 async fn restore(mixed: &mut Mixed, in_native_format: &[usize]) -> String {
     mixed.client(0).await.put("key", "value", None).await.unwrap();
     mixed.etcdctl(0, &format!("snapshot save {}", snapshot_file(mixed))).await.success().unwrap();
-    let initial = [0, 1, 2].map(|at| mixed.member(at).initial_entry()).join(",");
-    for at in 0..3 {
+    let voters = 0..mixed.ids.len();
+    let initial = voters.clone().map(|at| mixed.member(at).initial_entry()).collect::<Vec<_>>().join(",");
+    for at in voters {
         restore_member(mixed, at, &initial, in_native_format.contains(&at)).await;
     }
     initial
@@ -203,6 +204,42 @@ async fn restored_quorum_permits_only_what_every_patch_release_of_absent_etcd_pe
     for (at, line) in [(0, "compaction 2"), (1, "lease grant 60"), (0, "member list")] {
         let anonymous = mixed.etcdctl(at, line).await;
         assert!(anonymous.stderr.contains("user name is empty"), "{line}: {anonymous:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs tools, time"]
+async fn restored_quorum_applies_first_write_of_older_etcd_while_another_member_is_absent() {
+    let mut mixed = Mixed::start("3.5", 5, &["--bcrypt-cost=4"]).await;
+    let setup = [
+        "user add root:secret",
+        "user grant-role root root",
+        "role add app",
+        "role grant-permission app write app",
+        "user add app:secret",
+        "user grant-role app app",
+    ];
+    for line in setup {
+        mixed.etcdctl(0, line).await.success().unwrap();
+    }
+    let initial = restore(&mut mixed, &[]).await;
+    for at in 0..3 {
+        start_waiting(&mut mixed, at, &initial, r#""peer-urls""#).await;
+    }
+    for at in 0..3 {
+        mixed.cluster.member(at).ready().await.unwrap();
+    }
+    mixed.etcdctl(0, "auth enable").await.success().unwrap();
+    mixed.launch(&[3]).await;
+
+    let (endpoint, login) = (mixed.member(3).endpoint(), ConnectOptions::new().with_user("app", "secret"));
+    let mut client = retry("a login", async || Client::connect([&endpoint], Some(login.clone())).await).await;
+    // Later releases of 3.5 require the permission to read the key.
+    let put = TxnOp::put("app", "written", Some(PutOptions::new().with_prev_key()));
+    client.txn(Txn::new().and_then([put])).await.unwrap();
+    for at in 0..4 {
+        let value = mixed.etcdctl(at, "get app --print-value-only --user root:secret").await;
+        assert_eq!(value.stdout, "written\n", "member {at}: {value:?}");
     }
 }
 
