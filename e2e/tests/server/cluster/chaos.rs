@@ -89,6 +89,23 @@ async fn replacement_is_reported_only_once_it_is_committed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools, time"]
+async fn revocation_that_times_out_spares_new_lease_with_same_id() {
+    let mut cluster = deploy("one-member").await;
+    let mut client = etcd_client::Client::connect([cluster.client_url(0)], None).await.unwrap();
+    let id = || Some(etcd_client::LeaseGrantOptions::new().with_id(7));
+    client.lease_grant(2, id()).await.unwrap();
+    let frozen = cluster.members[0].data_volume.freeze().unwrap();
+    let process = &mut cluster.machines.member_mut(0).unwrap().process;
+    process.wait_for_log("failed to revoke an expired lease").await.unwrap();
+    // The grant follows the revocation in the Raft log, and whatever the leader proposes in its place follows the grant.
+    client.lease_grant(600, id()).await.unwrap_err();
+    drop(frozen);
+    client.put("key", "value", Some(etcd_client::PutOptions::new().with_lease(7))).await.unwrap();
+    assert_eq!(client.lease_time_to_live(7, None).await.unwrap().granted_ttl(), 600);
+}
+
+#[tokio::test]
 #[ignore = "needs root, tools"]
 async fn leader_of_mixed_cluster_with_hung_wal_is_replaced_in_partial_partition() {
     assert_served("unfinalized idle hung-leader-disk partial-partition").await;

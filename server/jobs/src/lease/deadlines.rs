@@ -1,6 +1,6 @@
 //! Lease expiry and checkpoint schedule. A pure data structure, without a clock or tasks.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use quorate_machine::mark;
@@ -17,24 +17,24 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 #[derive(Debug, Clone, Default)]
 pub struct Deadlines {
     leases: HashMap<i64, Lease>,
-    /// Leases ordered by revocation time.
+    /// Leases ordered by revocation time, except those being revoked.
     revocations: BTreeSet<(Duration, i64)>,
     /// Leases ordered by next checkpoint time, except those being revoked.
     checkpoints: BTreeSet<(Duration, i64)>,
+    /// IDs with a revocation in flight. It would also revoke a lease that is granted with that ID meanwhile.
+    revoking: HashSet<i64>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Lease {
     ttl_s: i64,
     expiry: Duration,
-    /// The lease's key in `revocations`. `None` while a revocation is in flight.
-    revocation: Option<Duration>,
+    /// The lease's key in `revocations`.
+    revocation: Duration,
     /// The lease's key in `checkpoints`.
     checkpoint: Duration,
     /// Whether the store has a checkpoint for the lease, or one is in flight.
     has_checkpoint: bool,
-    /// Whether a revocation has failed but may still take effect. No later attempt can rule that out.
-    is_in_doubt: bool,
 }
 
 /// Result of a renewal.
@@ -106,7 +106,7 @@ impl Deadlines {
     /// Resets a lease to its full TTL.
     pub fn renew(&mut self, id: i64, now: Duration) -> Renewal {
         let Some(&lease) = self.leases.get(&id) else { return Renewal::NotFound };
-        if lease.is_revoking() {
+        if self.revoking.contains(&id) {
             mark!("lease: renewal meets a revocation in flight");
             return Renewal::Revoking;
         }
@@ -132,24 +132,26 @@ impl Deadlines {
         let due: Vec<i64> =
             self.revocations.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
         for &id in &due {
-            if let Some(mut lease) = self.remove(id) {
-                debug_assert!(lease.revocation.is_some_and(|at| at <= now), "a renewal replaces the old deadline");
-                lease.revocation = None;
+            if let Some(lease) = self.remove(id) {
+                debug_assert!(lease.revocation <= now, "a renewal replaces the old deadline");
+                self.revoking.insert(id);
                 self.insert(id, lease);
             }
         }
         due
     }
 
-    /// Schedules the retry of a failed revocation for time `at`. The lease can be renewed until then, unless this or an
-    /// earlier revocation may still take effect.
-    pub fn retry_revoke(&mut self, id: i64, at: Duration, may_take_effect: bool) {
-        // A client may have revoked the lease meanwhile, and granted its ID again.
-        if let Some(mut lease) = self.leases.get(&id).copied().filter(|lease| lease.is_revoking()) {
+    pub fn revocations_in_flight(&self) -> usize {
+        self.revoking.len()
+    }
+
+    /// Ends a revocation that can't take effect anymore. If a lease with that ID exists, it can be renewed again, and
+    /// isn't revoked before `retry_at`.
+    pub fn end_revocation(&mut self, id: i64, retry_at: Duration) {
+        self.revoking.remove(&id);
+        if let Some(lease) = self.remove(id) {
             mark!("lease: failed revocation is retried");
-            lease.revocation = Some(at);
-            lease.is_in_doubt |= may_take_effect;
-            self.insert(id, lease);
+            self.insert(id, Lease { revocation: lease.revocation.max(retry_at), ..lease });
         }
     }
 
@@ -165,7 +167,7 @@ impl Deadlines {
         let mut checkpoints = Vec::with_capacity(due.len());
         for id in due {
             if let Some(mut lease) = self.remove(id) {
-                debug_assert!(lease.checkpoint <= now && !lease.is_revoking(), "lease {id} has no checkpoint due");
+                debug_assert!(lease.checkpoint <= now, "lease {id} has no checkpoint due");
                 lease.checkpoint = now + CHECKPOINT_INTERVAL;
                 if let Some(remaining_s) = lease.checkpoint_ttl(now) {
                     lease.has_checkpoint = true;
@@ -190,10 +192,8 @@ impl Deadlines {
 
     fn insert(&mut self, id: i64, lease: Lease) {
         self.remove(id);
-        if let Some(at) = lease.revocation {
-            self.revocations.insert((at, id));
-        }
-        if !lease.is_revoking() {
+        if !self.revoking.contains(&id) {
+            self.revocations.insert((lease.revocation, id));
             self.checkpoints.insert((lease.checkpoint, id));
         }
         self.leases.insert(id, lease);
@@ -201,9 +201,7 @@ impl Deadlines {
 
     fn remove(&mut self, id: i64) -> Option<Lease> {
         let lease = self.leases.remove(&id)?;
-        if let Some(at) = lease.revocation {
-            self.revocations.remove(&(at, id));
-        }
+        self.revocations.remove(&(lease.revocation, id));
         self.checkpoints.remove(&(lease.checkpoint, id));
         debug_assert!(self.revocations.len().max(self.checkpoints.len()) <= self.leases.len());
         Some(lease)
@@ -213,27 +211,22 @@ impl Deadlines {
 impl Lease {
     fn new(ttl_s: i64, now: Duration, left: Duration, has_checkpoint: bool) -> Self {
         let expiry = now + left;
-        let (revocation, checkpoint) = (Some(expiry + GRACE_PERIOD), now + checkpoint_delay(left));
-        Self { ttl_s, expiry, revocation, checkpoint, has_checkpoint, is_in_doubt: false }
+        let (revocation, checkpoint) = (expiry + GRACE_PERIOD, now + checkpoint_delay(left));
+        Self { ttl_s, expiry, revocation, checkpoint, has_checkpoint }
     }
 
-    /// Whether a revocation was proposed and may take effect.
-    fn is_revoking(self) -> bool {
-        self.revocation.is_none() || self.is_in_doubt
-    }
-
-    /// Returns the remaining TTL to checkpoint in seconds, rounded up. `None` if the lease has its full TTL, has
-    /// expired or is being revoked.
+    /// Returns the remaining TTL to checkpoint in seconds, rounded up. `None` if the lease has its full TTL, or has
+    /// expired.
     fn checkpoint_ttl(self, now: Duration) -> Option<i64> {
         let left = self.expiry.checked_sub(now)?;
         let left_s = i64::try_from(left.as_secs()).ok()? + i64::from(left.subsec_nanos() > 0);
-        (!self.is_revoking() && (1..self.ttl_s).contains(&left_s)).then_some(left_s)
+        (1..self.ttl_s).contains(&left_s).then_some(left_s)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
+    use std::collections::{HashMap, HashSet};
     use std::time::Duration;
 
     use proptest::prelude::*;
@@ -292,35 +285,26 @@ mod tests {
     }
 
     #[test]
-    fn failed_revocation_does_not_expire_new_lease_with_same_id() {
+    fn new_lease_with_same_id_is_renewable_only_after_revocation_in_flight_and_keeps_its_ttl() {
         let mut deadlines = granted(&[(1, 2)]);
         assert_eq!(deadlines.revoke(s(3), ALL), [1]);
         deadlines.apply(LeaseChange::Revoked { id: 1 }, s(3));
         deadlines.apply(LeaseChange::Granted { id: 1, ttl: 600 }, s(3));
-        deadlines.retry_revoke(1, s(4), false);
+        assert_eq!(deadlines.renew(1, s(3)), Renewal::Revoking);
+        deadlines.end_revocation(1, s(4));
         assert!(deadlines.revoke(s(600), ALL).is_empty());
+        assert_eq!(deadlines.renew(1, s(600)), Renewal::Renewed { ttl_s: 600 });
     }
 
     #[test]
-    fn lease_is_renewable_only_if_failed_revocation_cannot_commit() {
-        for (may_take_effect, renewal) in [(true, Renewal::Revoking), (false, Renewal::Renewed { ttl_s: 2 })] {
-            let mut deadlines = granted(&[(1, 2)]);
-            assert_eq!(deadlines.revoke(s(3), ALL), [1]);
-            deadlines.retry_revoke(1, s(4), may_take_effect);
-            assert_eq!(deadlines.next_revocation(), Some(s(4)));
-            assert_eq!(deadlines.clone().revoke(s(4), ALL), [1]);
-            assert_eq!(deadlines.renew(1, s(3)), renewal);
-        }
-    }
-
-    #[test]
-    fn refused_retry_does_not_make_lease_renewable_while_first_revocation_may_commit() {
+    fn failed_revocation_is_retried_unless_lease_is_renewed() {
         let mut deadlines = granted(&[(1, 2)]);
-        for may_take_effect in [true, false] {
-            assert_eq!(deadlines.revoke(s(4), ALL), [1]);
-            deadlines.retry_revoke(1, s(4), may_take_effect);
-        }
-        assert_eq!(deadlines.renew(1, s(4)), Renewal::Revoking);
+        assert_eq!(deadlines.revoke(s(3), ALL), [1]);
+        deadlines.end_revocation(1, s(4));
+        assert_eq!((deadlines.next_revocation(), deadlines.revocations_in_flight()), (Some(s(4)), 0));
+        assert_eq!(deadlines.clone().revoke(s(4), ALL), [1]);
+        assert_eq!(deadlines.renew(1, s(3)), Renewal::Renewed { ttl_s: 2 });
+        assert!(deadlines.revoke(s(4), ALL).is_empty());
     }
 
     #[test]
@@ -378,7 +362,7 @@ mod tests {
         Renew(i64),
         Advance(Duration),
         Revoke(usize),
-        Fail(i64, bool),
+        EndRevocation(i64),
         Checkpoint(usize),
     }
 
@@ -390,18 +374,16 @@ mod tests {
             id.clone().prop_map(Step::Renew),
             (0..1500_u64).prop_map(|passed| Step::Advance(ms(passed))),
             (0..4_usize).prop_map(Step::Revoke),
-            (id, any::<bool>()).prop_map(|(id, may_take_effect)| Step::Fail(id, may_take_effect)),
+            id.prop_map(Step::EndRevocation),
             (0..4_usize).prop_map(Step::Checkpoint),
         ];
         prop::collection::vec(step, 0..120)
     }
 
-    /// Reference model of a lease: its TTL, its last renewal, and how many revocations may take effect.
+    /// Reference model of a lease: its TTL and its last renewal.
     struct ModelLease {
         ttl: i64,
         since: Duration,
-        revocations: usize,
-        is_in_flight: bool,
     }
 
     proptest! {
@@ -409,12 +391,12 @@ mod tests {
         fn no_lease_is_revoked_early_or_forgotten(steps in steps()) {
             let mut deadlines = Deadlines::default();
             let mut model: HashMap<i64, ModelLease> = HashMap::new();
-            let mut now = s(0);
+            let (mut in_flight, mut now) = (HashSet::new(), s(0));
             for step in steps {
                 match step {
                     Step::Grant(id, ttl) => {
                         deadlines.apply(LeaseChange::Granted { id, ttl }, now);
-                        model.insert(id, ModelLease { ttl, since: now, revocations: 0, is_in_flight: false });
+                        model.insert(id, ModelLease { ttl, since: now });
                     }
                     Step::Revoked(id) => {
                         deadlines.apply(LeaseChange::Revoked { id }, now);
@@ -424,7 +406,7 @@ mod tests {
                         let renewal = deadlines.renew(id, now);
                         match model.get_mut(&id) {
                             None => prop_assert_eq!(renewal, Renewal::NotFound),
-                            Some(lease) if lease.revocations > 0 => prop_assert_eq!(renewal, Renewal::Revoking),
+                            Some(_) if in_flight.contains(&id) => prop_assert_eq!(renewal, Renewal::Revoking),
                             Some(lease) => {
                                 let renewed = Renewal::Renewed { ttl_s: lease.ttl };
                                 prop_assert!(renewal == Renewal::StaleCheckpoint || renewal == renewed);
@@ -437,22 +419,20 @@ mod tests {
                         let revoked = deadlines.revoke(now, limit);
                         prop_assert!(revoked.len() <= limit);
                         for id in &revoked {
-                            let lease = model.get_mut(id).unwrap();
+                            let lease = &model[id];
                             prop_assert!(now >= lease.since + s(lease.ttl as u64) + GRACE_PERIOD);
-                            (lease.revocations, lease.is_in_flight) = (lease.revocations + 1, true);
+                            prop_assert!(in_flight.insert(*id), "a second revocation could hit a new lease");
                         }
                     }
-                    Step::Fail(id, may_take_effect) => {
-                        if let Some(lease) = model.get_mut(&id).filter(|lease| lease.is_in_flight) {
-                            deadlines.retry_revoke(id, now, may_take_effect);
-                            lease.revocations -= usize::from(!may_take_effect);
-                            lease.is_in_flight = false;
+                    Step::EndRevocation(id) => {
+                        if in_flight.remove(&id) {
+                            deadlines.end_revocation(id, now);
                         }
                     }
                     Step::Checkpoint(limit) => {
                         for (id, remaining) in deadlines.take_checkpoints(now, limit) {
                             let lease = &model[&id];
-                            prop_assert!(lease.revocations == 0 && (1..lease.ttl).contains(&remaining));
+                            prop_assert!(!in_flight.contains(&id) && (1..lease.ttl).contains(&remaining));
                             prop_assert!(s(remaining as u64) >= (lease.since + s(lease.ttl as u64)).saturating_sub(now));
                         }
                     }
@@ -462,7 +442,7 @@ mod tests {
             let mut rest = deadlines.revoke(now + s(10), ALL);
             rest.sort_unstable();
             rest.dedup();
-            prop_assert!(model.iter().filter(|(_, lease)| !lease.is_in_flight).all(|(id, _)| rest.contains(id)));
+            prop_assert!(model.keys().all(|id| rest.contains(id) != in_flight.contains(id)));
             prop_assert!(rest.iter().all(|id| model.contains_key(id)));
         }
     }

@@ -105,7 +105,6 @@ impl LeaseLoop {
             in_flight: FuturesUnordered::new(),
             is_confirming: false,
             is_checkpointing: false,
-            revocations: 0,
         })
     }
 }
@@ -130,14 +129,14 @@ struct TermState<'a> {
     /// Whether a lease checkpoint proposal is in flight. Only one runs at a time, so that writing and clearing a
     /// lease's checkpoint can't be reordered.
     is_checkpointing: bool,
-    revocations: usize,
 }
 
 /// Result of a background operation.
 enum Completion {
     /// A leadership confirmation finished. Holds the requests that waited for it.
     Confirmed(Vec<Request>, Result<Position, consensus::Error>),
-    Revoked(i64, Result<apply::Response, consensus::Error>),
+    /// A lease's revocation has taken effect, or never will.
+    RevocationEnded(i64),
     /// A lease checkpoint proposal finished. Holds the renewals that waited for it to clear their checkpoints.
     Checkpointed(Vec<Request>, Result<apply::Response, consensus::Error>),
 }
@@ -201,7 +200,7 @@ impl TermState<'_> {
     }
 
     fn may_revoke(&self) -> bool {
-        !self.is_confirming && self.revocations < MAX_REVOCATIONS
+        !self.is_confirming && self.deadlines.revocations_in_flight() < MAX_REVOCATIONS
     }
 
     fn enqueue(&mut self, arrived: &mut Vec<Request>) {
@@ -276,9 +275,10 @@ impl TermState<'_> {
                 self.is_confirming = false;
                 self.on_confirmed(requests, confirmed)
             }
-            Completion::Revoked(id, outcome) => {
-                self.revocations -= 1;
-                self.on_revoked(id, outcome);
+            Completion::RevocationEnded(id) => {
+                self.apply_changes();
+                let retry_at = self.now() + REVOKE_RETRY_INTERVAL;
+                self.deadlines.end_revocation(id, retry_at);
                 Ok(())
             }
             Completion::Checkpointed(renewals, outcome) => {
@@ -353,32 +353,37 @@ impl TermState<'_> {
 
     fn revoke(&mut self) {
         let now = self.now();
-        for id in self.deadlines.revoke(now, MAX_REVOCATIONS - self.revocations) {
-            self.revocations += 1;
+        for id in self.deadlines.revoke(now, MAX_REVOCATIONS - self.deadlines.revocations_in_flight()) {
             let request =
                 pb::InternalRaftRequest { lease_revoke: Some(pb::LeaseRevokeRequest { id }), ..Default::default() };
-            let (raft, term) = (self.leader.raft.clone(), self.term);
-            let revocation = Box::pin(async move { raft.propose_in_term(term, request).await });
+            let (raft, term, metrics) = (self.leader.raft.clone(), self.term, self.leader.metrics.clone());
+            let proposer = raft.clone();
+            let revocation = Box::pin(async move { proposer.propose_in_term(term, request).await });
             let revocation = self.leader.observer.observe(id, revocation);
-            self.in_flight.push(Box::pin(async move { Completion::Revoked(id, revocation.await) }));
+            self.in_flight.push(Box::pin(async move {
+                match revocation.await {
+                    Ok(_) => _ = metrics.lease.expired.inc(),
+                    // A client has revoked the lease already.
+                    Err(consensus::Error::Refused(RequestError::LeaseNotFound)) => {}
+                    Err(error) => {
+                        tracing::warn!(lease = format!("{id:016x}"), %error, "failed to revoke an expired lease");
+                        if !has_no_effect(&error) {
+                            wait_for_earlier_proposals(&raft, term).await;
+                        }
+                    }
+                }
+                Completion::RevocationEnded(id)
+            }));
         }
     }
+}
 
-    fn on_revoked(&mut self, id: i64, outcome: Result<apply::Response, consensus::Error>) {
-        let may_take_effect = match outcome {
-            Ok(_) => {
-                self.leader.metrics.lease.expired.inc();
-                return;
-            }
-            // A client has revoked the lease already.
-            Err(consensus::Error::Refused(RequestError::LeaseNotFound)) => return,
-            Err(error) => {
-                tracing::warn!(lease = format!("{id:016x}"), %error, "failed to revoke an expired lease");
-                !has_no_effect(&error)
-            }
-        };
-        let at = self.now() + REVOKE_RETRY_INTERVAL;
-        self.deadlines.retry_revoke(id, at, may_take_effect);
+/// Waits until this leader's earlier proposals are applied or lost, by proposing an entry without effect. Repeating a
+/// revocation instead could revoke a lease that a client has granted with the same ID in between.
+async fn wait_for_earlier_proposals(raft: &consensus::Handle, term: u64) {
+    let request = || pb::InternalRaftRequest { lease_checkpoint: Some(Default::default()), ..Default::default() };
+    while !matches!(raft.propose_in_term(term, request()).await, Ok(_) | Err(consensus::Error::Refused(_))) {
+        tokio::time::sleep(REVOKE_RETRY_INTERVAL).await;
     }
 }
 
