@@ -393,13 +393,13 @@ mod tests {
         let snapshot = snapshot(&rows(2..=4), 0, &old);
         let mut changes = list(&rows(5..=5), &[(9, 90), (5, 55), (4, 40), (3, 30)]);
         let (reader, _) = restore(&snapshot, Contents { changes: Some(&mut changes), ..Contents::default() }).unwrap();
-        assert_eq!(leases(&reader), [(3, 30, 7), (4, 40, 0), (5, 55, 0), (8, 80, 2), (9, 90, 0)]);
+        assert_eq!(leases(&reader), [(3, 30, 0), (4, 40, 0), (5, 55, 0), (8, 80, 0), (9, 90, 0)]);
 
         let lost = |id| Change::LostLease { id, ttl_s: 60 };
         let known = Change::Lease { id: 9, ttl_s: 90 };
         let mut changes = ChangeList(vec![known, lost(9), lost(8), lost(2)].into_iter());
         let (reader, _) = restore(&snapshot, Contents { changes: Some(&mut changes), ..Contents::default() }).unwrap();
-        assert_eq!(leases(&reader), [(2, 60, 0), (3, 30, 7), (5, 50, 9), (8, 80, 2), (9, 90, 0)]);
+        assert_eq!(leases(&reader), [(2, 60, 0), (3, 30, 0), (5, 50, 0), (8, 80, 0), (9, 90, 0)]);
 
         let (reader, _) =
             restore(&snapshot, Contents { remaining_ttl_s: Some(86_400), ..Contents::default() }).unwrap();

@@ -139,6 +139,16 @@ async fn password_change_in_source_is_reported_at_cut_over() {
 }
 
 #[tokio::test]
+async fn etcd_target_that_keeps_extended_leases_is_reported_at_cut_over() {
+    for (target, is_reported) in [(Flavour::Upstream, true), (Flavour::Quorate, false)] {
+        let source = Cluster::single(Flavour::Quorate).await.unwrap();
+        source.client().await.unwrap().lease_grant(600, None).await.unwrap();
+        let cut = Migration::between(source, target).await.cut_over().await;
+        assert_eq!(cut["warning"].as_str().is_some_and(|text| text.contains("LeaseCheckpoint")), is_reported, "{cut}");
+    }
+}
+
+#[tokio::test]
 async fn copied_quota_refuses_no_mirrored_write_and_is_updated_at_cut_over() {
     let source = Cluster::single(Flavour::Quorate).await.unwrap();
     set_max_keys(&source, 1).await;

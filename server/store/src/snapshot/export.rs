@@ -158,12 +158,11 @@ impl ExportView<'_> {
             row(Bucket::Cluster, POLICY_KEY, &[fence, &policy].concat())?;
         }
         copy(snapshot, Family::Key, Bucket::Key, &mut row)?;
-        try_scan(snapshot, Family::Lease, &[], None, |key, value| match LeaseRow::decode(value) {
-            // Some tools would keep the owner and others drop it, so restored members could disagree.
-            Ok(lease) if lease.owner.is_some() => {
-                row(Bucket::Lease, key, &LeaseRow { owner: None, ..lease }.encode_to_vec())
-            }
-            _ => row(Bucket::Lease, key, value),
+        try_scan(snapshot, Family::Lease, &[], None, |key, value| {
+            let lease = LeaseRow::decode(value).map_err(|_| meta::corrupt("lease"))?;
+            // Some tools would keep the owner and others drop it, so restored members could disagree. By default, etcd
+            // never clears a checkpoint, and would renew the lease only by its remaining TTL.
+            row(Bucket::Lease, key, &LeaseRow { owner: None, remaining_ttl: 0, ..lease }.encode_to_vec())
         })?;
         for (key, value) in &members.members {
             row(Bucket::Members, key, value)?;

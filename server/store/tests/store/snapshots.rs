@@ -3,6 +3,8 @@
 use std::fs;
 
 use super::*;
+use prost::Message;
+use quorate_proto::leasepb::Lease;
 use quorate_store::snapshot::{
     checkpoint::Checkpoint,
     export::{Bucket, MemberRows},
@@ -212,4 +214,20 @@ fn exported_storage_version_follows_cluster_version() {
     let version = quorate_proto::membershippb::ClusterVersionSetRequest { ver: "3.6.0".to_owned() };
     subject.apply(pb::InternalRaftRequest { cluster_version_set: Some(version), ..Default::default() }).unwrap();
     assert_eq!(format(&subject), "3.6.0");
+}
+
+/// By default, etcd never clears a checkpoint, and each renewal extends the lease only by its remaining TTL.
+#[test]
+fn exported_leases_have_no_checkpoint() {
+    let mut subject = TestStore::in_memory();
+    subject.grant(7);
+    let request = pb::LeaseCheckpointRequest { checkpoints: vec![pb::LeaseCheckpoint { id: 7, remaining_ttl: 3 }] };
+    subject.apply(pb::InternalRaftRequest { lease_checkpoint: Some(request), ..Default::default() }).unwrap();
+    let mut leases = Vec::new();
+    let row = |bucket: Bucket, _: &[u8], value: &[u8]| {
+        leases.extend((bucket == Bucket::Lease).then(|| Lease::decode(value).unwrap()));
+        Ok::<_, Error>(())
+    };
+    subject.store.export(|_| MemberRows::default(), row).unwrap();
+    assert_eq!(leases, [Lease { id: 7, ttl: 60, remaining_ttl: 0 }]);
 }

@@ -87,6 +87,8 @@ fn suits_etcd(payload: &Payload) -> bool {
     request.cluster_version_set.is_none()
         && request.downgrade_info_set.is_none()
         && request.cluster_member_attr_set.is_none()
+        // By default, etcd would never clear it.
+        && request.lease_checkpoint.is_none()
 }
 
 /// Fails if another member may have a finalize entry that can still be committed. `is_finalizing` is as of `applied`.

@@ -204,7 +204,8 @@ mod tests {
     use quorate_member::marker;
     use quorate_member::takeover::TakeoverState;
     use quorate_proto::served::etcdserverpb::{
-        AlarmRequest, AuthRoleAddRequest, InternalRaftRequest, LeaseGrantRequest,
+        AlarmRequest, AuthRoleAddRequest, InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest,
+        LeaseGrantRequest,
     };
     use quorate_store::auth::name;
 
@@ -260,6 +261,19 @@ mod tests {
         revert_to_3_5(&fixture).unwrap();
         fixture.import().unwrap();
         assert_eq!(fixture.quorate_log().1, [grant(3), request(2, 4, &InternalRaftRequest::default())]);
+    }
+
+    #[test]
+    fn uncommitted_lease_checkpoint_is_dropped() {
+        let checkpoints = vec![LeaseCheckpoint { id: 1, remaining_ttl: 3 }];
+        let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
+        let checkpoint = request(2, 3, &InternalRaftRequest { lease_checkpoint, ..Default::default() });
+        let fixture = imported(&[add_learner(2, 2, 9)]);
+        let membership = fixture.quorate_log().1.remove(0);
+        fixture.write_wal(&[membership, checkpoint, state(2, 1, 2)]);
+        revert_to_3_5(&fixture).unwrap();
+        fixture.import().unwrap();
+        assert_eq!(fixture.quorate_log().1, [request(2, 3, &InternalRaftRequest::default())]);
     }
 
     #[test]

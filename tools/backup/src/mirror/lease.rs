@@ -47,7 +47,7 @@ pub(super) fn marked_revision(ttl_s: i64) -> i64 {
     ttl_s - MARKER_TTL_S
 }
 
-/// The target's leases, at about 40 bytes each. Clones share them.
+/// The target's leases, at about 50 bytes each. Clones share them.
 #[derive(Clone, Default)]
 pub(super) struct Leases(Arc<Mutex<HashMap<i64, Lease>>>);
 
@@ -55,19 +55,28 @@ pub(super) struct Leases(Arc<Mutex<HashMap<i64, Lease>>>);
 struct Lease {
     renew_at: Instant,
     expires_at: Instant,
+    /// Whether it was extended when the mirror connected.
+    was_extended: bool,
+}
+
+impl LeaseTtl {
+    /// Returns whether the lease has the remaining TTL from `quorate-backup copy`.
+    pub(super) fn is_extended(self) -> bool {
+        let granted = seconds(self.granted_s);
+        seconds(self.remaining_s) > granted + granted / 10 + EXTENDED_RENEWAL_WINDOW / 2
+    }
 }
 
 impl Lease {
     fn renewed(granted_s: i64, now: Instant) -> Self {
         let granted = seconds(granted_s);
-        Self { renew_at: now + granted / 3, expires_at: now + granted }
+        Self { renew_at: now + granted / 3, expires_at: now + granted, was_extended: false }
     }
 
     fn from_ttl(found: LeaseTtl, now: Instant) -> Self {
-        let (granted, remaining) = (seconds(found.granted_s), seconds(found.remaining_s));
-        let is_extended = remaining > granted + granted / 10 + EXTENDED_RENEWAL_WINDOW / 2;
-        let renew_at = if is_extended { now + remaining.saturating_sub(EXTENDED_RENEWAL_WINDOW) } else { now };
-        Self { renew_at, expires_at: now + remaining }
+        let (remaining, was_extended) = (seconds(found.remaining_s), found.is_extended());
+        let renew_at = if was_extended { now + remaining.saturating_sub(EXTENDED_RENEWAL_WINDOW) } else { now };
+        Self { renew_at, expires_at: now + remaining, was_extended }
     }
 }
 
@@ -78,7 +87,14 @@ impl Leases {
 
     /// Records that a lease was granted or renewed for `ttl_s`.
     pub(super) fn renewed(&self, id: i64, ttl_s: i64, now: Instant) {
-        self.0.lock().insert(id, Lease::renewed(ttl_s, now));
+        let mut leases = self.0.lock();
+        let was_extended = leases.get(&id).is_some_and(|lease| lease.was_extended);
+        leases.insert(id, Lease { was_extended, ..Lease::renewed(ttl_s, now) });
+    }
+
+    /// Returns one of the leases that were extended when the mirror connected.
+    pub(super) fn any_extended(&self) -> Option<i64> {
+        self.0.lock().iter().find(|(_, lease)| lease.was_extended).map(|(id, _)| *id)
     }
 
     pub(super) fn remove(&self, id: i64) {

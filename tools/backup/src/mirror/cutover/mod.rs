@@ -34,7 +34,7 @@ pub struct Cutover {
     /// Number of leases. Their TTLs count from the cut-over.
     pub leases: usize,
     pub took_ms: u64,
-    /// How the target's users, roles, quotas and user limits may differ from the source's.
+    /// How the target's users, roles, quotas, user limits and lease TTLs may differ from the source's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -71,7 +71,8 @@ impl Applier {
             Err(refusal) => return Ok(Err(refusal)),
         };
         let policy_warning = policy::copy(&self.source, &self.target).await?;
-        let warning = warning.into_iter().chain(policy_warning).reduce(|first, second| format!("{first}; {second}"));
+        let warnings = [warning, policy_warning, self.check_renewal().await?];
+        let warning = warnings.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"));
         let source_revision = self.source.revision().await?;
         if source_revision != revision {
             policy::suspend(&self.source, &self.target).await?;
@@ -149,6 +150,15 @@ impl Applier {
         let mut ids = self.leases.ids();
         ids.sort_unstable();
         LeaseRenewer::renew_once(self.target.clone(), self.leases.clone(), &ids).await
+    }
+
+    /// Returns a warning if a renewal hasn't reset a copied lease to its granted TTL.
+    async fn check_renewal(&self) -> Result<Option<String>, Error> {
+        let found = self.target.lease_ttls(self.leases.any_extended().into_iter().collect()).await?;
+        let warning = "the target renews the copied leases for a day instead of their TTL: restart its members with \
+                       --feature-gates=LeaseCheckpoint=true, or etcd 3.5 with --experimental-enable-lease-checkpoint \
+                       and --experimental-enable-lease-checkpoint-persist";
+        Ok(found.into_iter().any(LeaseTtl::is_extended).then(|| warning.to_owned()))
     }
 
     /// Grants leases that the target lacks, and revokes those that the source no longer has. Does nothing while
