@@ -30,7 +30,7 @@ pub struct Contents<'a> {
     pub changes: Option<&'a mut dyn Changes>,
     /// Number to add to the latest revision. The resulting revision is marked as compacted.
     pub bump_revision: Option<u64>,
-    /// Overrides the remaining TTL of every lease, in seconds. It counts from the first election.
+    /// Raises the remaining TTL of every lease to this, in seconds. It counts from the first election.
     pub remaining_ttl_s: Option<i64>,
     /// Replaces these buckets of the snapshot. They must not be among those that a restore rewrites.
     pub replaced: Buckets,
@@ -401,9 +401,8 @@ mod tests {
         let (reader, _) = restore(&snapshot, Contents { changes: Some(&mut changes), ..Contents::default() }).unwrap();
         assert_eq!(leases(&reader), [(2, 60, 0), (3, 30, 0), (5, 50, 0), (8, 80, 0), (9, 90, 0)]);
 
-        let (reader, _) =
-            restore(&snapshot, Contents { remaining_ttl_s: Some(86_400), ..Contents::default() }).unwrap();
-        assert_eq!(leases(&reader), [(3, 30, 86_400), (5, 50, 86_400), (8, 80, 86_400)]);
+        let (reader, _) = restore(&snapshot, Contents { remaining_ttl_s: Some(60), ..Contents::default() }).unwrap();
+        assert_eq!(leases(&reader), [(3, 30, 60), (5, 50, 60), (8, 80, 0)]);
     }
 
     #[test]

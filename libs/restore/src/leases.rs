@@ -45,7 +45,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Writes the bucket. `remaining_ttl_s`, if given, becomes the remaining TTL of every lease.
+    /// Writes the bucket. `remaining_ttl_s`, if given, becomes the remaining TTL of every lease with a shorter TTL.
     ///
     /// The snapshot's checkpoints are dropped. By default, etcd would renew such a lease only by its remaining TTL.
     pub(crate) fn write(
@@ -60,7 +60,7 @@ impl Leases {
         }
         to.start_bucket(BUCKET)?;
         let mut put = |id: &[u8], mut lease: Lease| {
-            lease.remaining_ttl = remaining_ttl_s.unwrap_or_default();
+            lease.remaining_ttl = remaining_ttl_s.filter(|remaining_s| *remaining_s > lease.ttl).unwrap_or_default();
             to.put(BUCKET, id, &lease.encode_to_vec())
         };
         let mut rows = from.as_ref().map(|bucket| bucket.rows());

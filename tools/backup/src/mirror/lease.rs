@@ -13,7 +13,7 @@ use super::member::LeaseTtl;
 /// Fallback TTL for a lease that is already gone from the source. A long TTL is harmless, because the mirror replays
 /// the source's deletion of the lease's keys.
 pub(super) const FALLBACK_TTL_S: i64 = 86_400;
-/// How long before its expiry a copied lease gets its first keepalive. `quorate-backup copy` extends all leases to one
+/// How long before its expiry a copied lease gets its first keepalive. `quorate-backup copy` extends short leases to one
 /// day, so that they survive the migration. An earlier keepalive would undo that, because it resets a lease to its
 /// granted TTL.
 const EXTENDED_RENEWAL_WINDOW: Duration = Duration::from_secs(3600);

@@ -157,7 +157,8 @@ impl Applier {
         let found = self.target.lease_ttls(self.leases.any_extended().into_iter().collect()).await?;
         let warning = "the target renews the copied leases for a day instead of their TTL: restart its members with \
                        --feature-gates=LeaseCheckpoint=true, or etcd 3.5 with --experimental-enable-lease-checkpoint \
-                       and --experimental-enable-lease-checkpoint-persist";
+                       and --experimental-enable-lease-checkpoint-persist; then renew each lease with `etcdctl lease \
+                       keep-alive --once`";
         Ok(found.into_iter().any(LeaseTtl::is_extended).then(|| warning.to_owned()))
     }
 
