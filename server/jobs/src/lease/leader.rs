@@ -157,7 +157,7 @@ impl TermState<'_> {
             let capacity = MAX_PENDING.saturating_sub(self.waiting.len() + self.awaiting_clear.len());
             let outcome = tokio::select! {
                 update = status.changed() => match update {
-                    Ok(()) if status.borrow_and_update().leader == self.leader.raft.identity().member_id => Ok(()),
+                    Ok(()) if self.is_current(&status.borrow_and_update()) => Ok(()),
                     _ => Err(TermEnded),
                 },
                 count = self.changes.recv_many(&mut changed, MAX_CHANGE_BATCH) => {
@@ -176,6 +176,11 @@ impl TermState<'_> {
                 return ended;
             }
         }
+    }
+
+    /// A member may be elected again before this loop sees another leader. The status may also lag behind the term.
+    fn is_current(&self, status: &consensus::Status) -> bool {
+        status.leader == self.leader.raft.identity().member_id && status.term <= self.term
     }
 
     fn now(&mut self) -> Duration {

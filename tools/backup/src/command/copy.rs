@@ -7,8 +7,8 @@ use serde::Serialize;
 use crate::etcd::ClusterAccess;
 use crate::restore::{DataSource, Error, LockedDataDir, NewMember, RestoreOutcome, snapshot};
 
-/// Minimum remaining TTL of leases in the copy: one day. No lease may expire before the clients have migrated to the copy
-/// and renew it there.
+/// Minimum remaining TTL of leases in the copy: one day. No lease may expire before the clients have migrated to the
+/// copy and renew it there.
 const REMAINING_TTL_S: i64 = 86_400;
 
 /// Creates a data directory from a running etcd cluster
