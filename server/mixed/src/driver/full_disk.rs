@@ -63,7 +63,7 @@ impl Driver {
         if self.handle.refuses_growth()
             && !self.status.is_learner
             && !self.handle.is_stalled()
-            && self.transport.peers().get(&self.raft.leader()).is_some_and(|leader| !leader.is_quorate)
+            && self.transport.peer_info(self.raft.leader()).is_some_and(|leader| !leader.is_quorate)
             && self.last_disruption.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL)
             // Each member's request would abort the previous one.
             && rand::random_ratio(1, 5)

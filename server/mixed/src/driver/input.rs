@@ -128,7 +128,7 @@ impl Driver {
 
     /// A proposal must be applied by the rules of its sender, so it can't wait for [`version::follow`].
     fn marker_for_older_etcd(&self, sender: u64) -> Option<Entry> {
-        let peer = self.transport.peers().remove(&sender)?;
+        let peer = self.transport.peer_info(sender)?;
         (!peer.is_quorate && peer.version < self.storage.state().etcd_version).then(|| {
             let data = version::marker(self.handle.next_request_id(), peer.version).encode_to_vec().into();
             Entry { kind: EntryKind::Normal, position: Position::default(), data }

@@ -167,6 +167,11 @@ impl Transport {
         self.0.peers.lock().iter().filter_map(|(id, peer)| Some((*id, peer.info()?))).collect()
     }
 
+    /// Like [`Self::peers`], for one peer.
+    pub fn peer_info(&self, id: u64) -> Option<PeerInfo> {
+        self.0.peers.lock().get(&id)?.info()
+    }
+
     pub fn has_met_etcd(&self) -> bool {
         self.0.local.has_met_etcd.load(Ordering::SeqCst)
     }
