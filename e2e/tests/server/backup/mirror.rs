@@ -144,7 +144,9 @@ async fn etcd_target_that_keeps_extended_leases_is_reported_at_cut_over() {
         let source = Cluster::single(Flavour::Quorate).await.unwrap();
         source.client().await.unwrap().lease_grant(600, None).await.unwrap();
         let cut = Migration::between(source, target).await.cut_over().await;
-        assert_eq!(cut["warning"].as_str().is_some_and(|text| text.contains("LeaseCheckpoint")), is_reported, "{cut}");
+        for advice in ["LeaseCheckpoint", "etcdctl lease keep-alive --once"] {
+            assert_eq!(cut["warning"].as_str().is_some_and(|text| text.contains(advice)), is_reported, "{cut}");
+        }
     }
 }
 
