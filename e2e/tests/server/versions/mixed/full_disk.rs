@@ -205,16 +205,24 @@ async fn leader_that_cannot_write_transfers_leadership_although_all_disks_are_ne
 #[tokio::test]
 #[ignore = "needs root, time"]
 async fn member_that_cannot_write_gives_leadership_to_etcd_while_no_quorum_has_space() {
-    let (mixed, volumes) = start_on_own_volumes(&[1, 2]).await;
-    mixed.cluster.transfer_leadership(ETCD).await.unwrap();
-    let (mut client, value) = (mixed.client(ETCD).await, Vec::from_iter(rand::random_iter::<u8>().take(1 << 20)));
-    let lease = client.lease_grant(600, None).await.unwrap().id();
-    retry("a member that can't write", async || {
-        volumes[1].fill().unwrap();
-        client.put("key", value.clone(), None).await.unwrap();
-        (mixed.logged(1, "not even for deletes") > 0).then_some(()).ok_or("not yet")
-    })
-    .await;
+    let mut attempts = 0..5;
+    let (mixed, volumes, mut client, lease) = loop {
+        assert!(attempts.next().is_some(), "a full disk always stops Raft");
+        let (mixed, volumes) = start_on_own_volumes(&[1, 2]).await;
+        mixed.cluster.transfer_leadership(ETCD).await.unwrap();
+        let (mut client, value) = (mixed.client(ETCD).await, Vec::from_iter(rand::random_iter::<u8>().take(1 << 20)));
+        let lease = client.lease_grant(600, None).await.unwrap().id();
+        retry("a member that can't write", async || {
+            volumes[1].fill().unwrap();
+            client.put("key", value.clone(), None).await.unwrap();
+            (mixed.logged(1, "not even for deletes") > 0).then_some(()).ok_or("not yet")
+        })
+        .await;
+        // A write that races with the failed flush stops Raft instead of pausing apply. Such a member can't lead.
+        if mixed.logged(1, "the member restarts when disk space is freed") == 0 {
+            break (mixed, volumes, client, lease);
+        }
+    };
     volumes[2].fill_except(150 << 20).unwrap();
     wait_for_alarm(&mixed, true).await;
 
