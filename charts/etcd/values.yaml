@@ -175,7 +175,7 @@ persistence:
   # "-" disables dynamic provisioning.
   storageClass: ""
   accessModes: [ReadWriteOnce]
-  # A restore needs about three times the database size.
+  # A restore needs up to 3.3 times the database size.
   size: 8Gi
   selector: {}
   annotations: {}
