@@ -142,6 +142,7 @@ pub fn store(error: store::Error) -> Status {
             tracing::warn!(%error, "refusing a read");
             Status::resource_exhausted(format!("etcdserver: {error}"))
         }
+        store::Error::NeedsReopen => stopped(),
         store::Error::Database(_)
         | store::Error::File { .. }
         | store::Error::Corrupt(_)

@@ -21,8 +21,10 @@ pub enum Error {
     /// A response would have at least this size.
     #[error("grpc: trying to send message larger than max ({0} vs. {max})", max = crate::MAX_MESSAGE_BYTES)]
     MessageTooLarge(usize),
-    /// RocksDB failed. After a failed write, the process must stop, because the state in memory is newer than the
-    /// stored rows.
+    /// A batch of entries has failed earlier, so the state in memory is newer than the stored rows.
+    #[error("the store accepts no writes until it is reopened")]
+    NeedsReopen,
+    /// RocksDB failed.
     #[error("database operation failed")]
     Database(#[from] rocksdb::Error),
     #[error("file operation on {} failed", path.display())]
@@ -63,6 +65,7 @@ impl Error {
             | Self::File { .. }
             | Self::OutOfOrder { .. }
             | Self::NoMemory
+            | Self::NeedsReopen
             | Self::MessageTooLarge(_)
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
@@ -79,6 +82,7 @@ impl Error {
             | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
             | Self::NoMemory
+            | Self::NeedsReopen
             | Self::MessageTooLarge(_)
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }
@@ -97,6 +101,7 @@ impl Error {
             | Self::Corrupt(_)
             | Self::OutOfOrder { .. }
             | Self::NoMemory
+            | Self::NeedsReopen
             | Self::MessageTooLarge(_)
             | Self::DivergedHistory
             | Self::CrashesEtcd { .. }

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use quorate_machine::mark;
 
-use crate::backend::{Backend, Batch, Family};
+use crate::backend::{Backend, Batch, Family, View};
 use crate::error::Error;
 use crate::kv::row::RowKey;
 use crate::state::meta;
@@ -31,8 +31,8 @@ pub(crate) fn unmark(batch: &mut Batch) {
 }
 
 /// Returns the key at which the partial rows start, if there are any.
-pub(crate) fn start(backend: &dyn Backend) -> Result<Option<[u8; 8]>, Error> {
-    let marker = backend.get(Family::Key, MARKER)?;
+pub(crate) fn start(view: &dyn View) -> Result<Option<[u8; 8]>, Error> {
+    let marker = view.get(Family::Key, MARKER)?;
     marker.map(|first| meta::decode_number("partial", &first).map(RowKey::bound)).transpose()
 }
 

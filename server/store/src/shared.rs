@@ -116,7 +116,8 @@ impl Shared {
         self.state.read()
     }
 
-    /// Like [`Shared::read`], but returns `None` if a large or slow write keeps the state locked.
+    /// Like [`Shared::read`], but returns `None` if a large or slow write keeps the state locked, or if a batch has
+    /// failed.
     pub(super) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
         // Only one caller waits for each write. The timeouts of thousands of requests would add up to an election.
         let was_contended = self.is_contended.load(Ordering::Relaxed);
@@ -124,10 +125,11 @@ impl Shared {
         if state.is_none() != was_contended {
             self.is_contended.store(state.is_none(), Ordering::Relaxed);
         }
-        state
+        state.filter(|state| !state.has_failed)
     }
 
-    /// Calls `read` with a snapshot of all rows. It is taken under the state lock, so it has no partial revision.
+    /// Calls `read` with a snapshot of all rows. It is taken under the state lock, so it has a
+    /// [partial](crate::partial) revision only after a batch has failed.
     pub(super) fn with_snapshot<T>(&self, read: impl FnOnce(&dyn View) -> T) -> T {
         let state = self.read();
         let backend = state.backend.clone();
@@ -147,7 +149,13 @@ impl Shared {
     /// blocks only writers, not readers.
     pub(super) fn lock_writer(&self) -> Result<MutexGuard<'_, ()>, Error> {
         let guard = self.writing.lock();
-        let backend = self.read().backend.clone();
+        let state = self.read();
+        // RocksDB accepts writes again once the disk has space, but they would rest on rows that it lacks.
+        if state.has_failed {
+            return Err(Error::NeedsReopen);
+        }
+        let backend = state.backend.clone();
+        drop(state);
         backend.wait_writable()?;
         Ok(guard)
     }
@@ -182,6 +190,9 @@ impl Shared {
     }
 
     pub(super) fn publish(&self, state: &State) {
+        if state.has_failed {
+            return;
+        }
         debug_assert!(state.compacted <= state.revision, "the current revision is readable");
         self.is_contended.store(false, Ordering::Relaxed);
         let size = state.size();

@@ -58,6 +58,16 @@ pub(super) struct State {
     /// Incremented whenever a snapshot replaces the whole state. Work that unlocks the state between its steps uses it
     /// to detect this.
     pub generation: u64,
+    /// Whether a batch has failed. The index and the other structures then have changes that the rows lack.
+    pub has_failed: bool,
+}
+
+/// The values of a [`State`] that decide which revisions and entries count as stored.
+pub(super) struct Progress {
+    applied: Position,
+    revision: i64,
+    compacted: i64,
+    compacted_before: Option<i64>,
 }
 
 /// The compact revision that etcd reports before the first compaction.
@@ -92,7 +102,26 @@ impl State {
             rows_bytes: 0,
             total_bytes: 0,
             generation: 0,
+            has_failed: false,
         }
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        let &Self { applied, revision, compacted, compacted_before, .. } = self;
+        Progress { applied, revision, compacted, compacted_before }
+    }
+
+    /// Returns to `stored` after a batch has failed. The index keeps the batch's versions, so reads must name their
+    /// revision, and nothing may be written any more.
+    pub(super) fn abandon_batch(&mut self, stored: Progress) {
+        Progress {
+            applied: self.applied,
+            revision: self.revision,
+            compacted: self.compacted,
+            compacted_before: self.compacted_before,
+        } = stored;
+        self.compactions.retain(|revision| *revision <= self.compacted);
+        self.has_failed = true;
     }
 
     /// Returns an error if `revision` can't be read because it was compacted or is in the future.

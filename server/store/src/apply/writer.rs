@@ -15,12 +15,13 @@ use crate::Store;
 use crate::error::{Error, RequestError};
 use crate::kv::compactor::Compactor;
 use crate::mixed::{self, MixedRow};
+use crate::observer::OpCounts;
 use crate::operation::Operation;
 use crate::policy::refusal_log::RefusalLog;
 use crate::shared::Shared;
 use crate::snapshot::replace::{self, PreparedSnapshot};
-use crate::state::meta;
-use crate::watch::Hub;
+use crate::state::{State, meta};
+use crate::watch::{Frame, Hub};
 
 /// A write batch ends with the entry that reaches this size. Small entries can write many bytes: a put may keep a large
 /// value, and a delete may cover many keys.
@@ -39,6 +40,15 @@ pub struct Writer {
     mixed_rows: Vec<MixedRow>,
     /// Returns the index of the last entry that is fsynced to the WAL.
     logged: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+/// What is left to do after a batch's rows are written.
+struct WrittenBatch {
+    frames: Vec<Arc<Frame>>,
+    counts: OpCounts,
+    bytes: usize,
+    /// The rejected requests, for [`log_failures`].
+    failed: Vec<(usize, Operation, Duration)>,
 }
 
 impl Writer {
@@ -80,7 +90,7 @@ impl Writer {
     /// become readable and durable together, and readers never see a part of a revision. The position of every entry
     /// must be after the applied one.
     ///
-    /// After an error, the state in memory differs from the stored rows, and the process must stop.
+    /// After an error, reads see the last stored batch, and writes fail until the store is reopened.
     pub fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Outcome>, Error> {
         check_order(self.shared.applied(), &entries)?;
         let mut outcomes = Vec::with_capacity(entries.len());
@@ -95,10 +105,40 @@ impl Writer {
     fn apply_batch(&mut self, entries: impl Iterator<Item = Entry>, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
         let guard = self.shared.lock_writer()?;
         let mut state = self.shared.write();
-        let (compacted_before, revision_before) = (state.compacted, state.revision);
+        let (stored, compacted_before) = (state.progress(), state.compacted);
+        let mixed_rows = std::mem::take(&mut self.mixed_rows);
+        let WrittenBatch { frames, counts, bytes, failed } =
+            self.write_batch(&mut state, entries, mixed_rows, outcomes).inspect_err(|_| state.abandon_batch(stored))?;
+        self.shared.publish(&state);
+        let compacts = state.compacted != compacted_before;
+        drop(state);
+        self.shared.notify(|observer| observer.on_batch(&counts));
+        if !frames.is_empty() {
+            self.hub.publish(frames);
+            debug_assert!(self.hub.revision() >= self.shared.revision(), "watchers learn of a write before its client");
+        }
+        self.unlogged_bytes += bytes;
+        if compacts || self.unlogged_bytes >= self.shared.options.index_log_min_bytes / INDEX_LOG_LAG_DIVISOR {
+            self.unlogged_bytes = 0;
+            self.compactor.wake();
+        }
+        drop(guard);
+        log_failures(&failed, outcomes, &mut self.refusal_log);
+        Ok(())
+    }
+
+    /// Executes the entries of one batch, and writes their rows.
+    fn write_batch(
+        &self,
+        state: &mut State,
+        entries: impl Iterator<Item = Entry>,
+        mixed_rows: Vec<MixedRow>,
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<WrittenBatch, Error> {
+        let revision_before = state.revision;
         let mut is_new_term = false;
-        let mut execution = Execution::new(&mut state, &self.hub, *self.shared.rules.lock(), &self.shared.options);
-        execution.batch.others.extend(self.mixed_rows.drain(..).map(mixed::encode));
+        let mut execution = Execution::new(state, &self.hub, *self.shared.rules.lock(), &self.shared.options);
+        execution.batch.others.extend(mixed_rows.into_iter().map(mixed::encode));
         let mut failed = Vec::new();
         for Entry { position, payload } in entries {
             execution.index = position.index;
@@ -142,22 +182,7 @@ impl Writer {
             "each new revision is published once and completely"
         );
         state.backend.write(batch)?;
-        self.shared.publish(&state);
-        let compacts = state.compacted != compacted_before;
-        drop(state);
-        self.shared.notify(|observer| observer.on_batch(&counts));
-        if !frames.is_empty() {
-            self.hub.publish(frames);
-            debug_assert!(self.hub.revision() >= self.shared.revision(), "watchers learn of a write before its client");
-        }
-        self.unlogged_bytes += bytes;
-        if compacts || self.unlogged_bytes >= self.shared.options.index_log_min_bytes / INDEX_LOG_LAG_DIVISOR {
-            self.unlogged_bytes = 0;
-            self.compactor.wake();
-        }
-        drop(guard);
-        log_failures(&failed, outcomes, &mut self.refusal_log);
-        Ok(())
+        Ok(WrittenBatch { frames, counts, bytes, failed })
     }
 
     /// Adds the rows that every batch ends with.

@@ -50,9 +50,9 @@ impl MemoryBackend {
         self.disk.lock()
     }
 
-    /// Makes all further writes fail, as on a full disk.
-    pub fn fill_disk(&self) {
-        self.state.lock().is_full = true;
+    /// Sets whether writes fail, as on a full disk.
+    pub fn set_full(&self, is_full: bool) {
+        self.state.lock().is_full = is_full;
     }
 
     /// Corrupts row `number` (modulo the row count) of [`Family::Key`] until it is overwritten.

@@ -15,6 +15,7 @@ use super::{
 use crate::{
     backend::{Family, View, try_scan},
     error::{Error, RequestError},
+    partial,
     shared::Shared,
     state::State,
 };
@@ -241,7 +242,8 @@ pub(crate) fn hash(snapshot: &dyn View) -> Result<u32, Error> {
         Family::MembersRemoved,
     ] {
         hash = crc32c::crc32c_append(hash, family.name().as_bytes());
-        snapshot.scan(family, &[], None, &mut |key, value| {
+        let end = if family == Family::Key { partial::start(snapshot)? } else { None };
+        snapshot.scan(family, &[], end.as_ref().map(|end| &end[..]), &mut |key, value| {
             hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
             ControlFlow::Continue(())
         })?;

@@ -13,6 +13,7 @@ use crate::{
     error::Error,
     kv::{revision::Revision, row::RowKey},
     open::for_each,
+    partial,
     state::meta,
 };
 
@@ -157,7 +158,10 @@ impl ExportView<'_> {
             let fence = if format > Format::V1 { fence(format) } else { &[] };
             row(Bucket::Cluster, POLICY_KEY, &[fence, &policy].concat())?;
         }
-        copy(snapshot, Family::Key, Bucket::Key, &mut row)?;
+        let end = partial::start(snapshot)?;
+        try_scan(snapshot, Family::Key, &[], end.as_ref().map(|end| &end[..]), |key, value| {
+            row(Bucket::Key, key, value)
+        })?;
         try_scan(snapshot, Family::Lease, &[], None, |key, value| {
             let lease = LeaseRow::decode(value).map_err(|_| meta::corrupt("lease"))?;
             // Some tools would keep the owner and others drop it, so restored members could disagree. By default, etcd

@@ -6,7 +6,6 @@ use std::{
 };
 
 use pb::response_op::Response as OpResponse;
-use quorate_machine::full_disk::DiskFullGate;
 
 use super::*;
 
@@ -108,21 +107,4 @@ fn reads_succeed_during_snapshot_install() {
             assert_eq!(follower.store.revision(), leader.store.revision());
         }
     });
-}
-
-#[test]
-fn reads_succeed_after_write_hits_full_disk() {
-    let (disk, disk_full_gate) = (MemoryBackend::default(), DiskFullGate::new());
-    disk_full_gate.enable_restarts();
-    let options = Options { disk_full_gate: disk_full_gate.clone(), ..options() };
-    let mut subject = TestStore::new(Store::open_on(Arc::new(disk.clone()), options).unwrap());
-    subject.put("key", "before");
-    disk.fill_disk();
-    let payload = Payload::Request(Box::new(put("other", "after")));
-    let failed = subject.writer.apply(vec![Entry { position: Position::new(2, 2), payload }]);
-    assert!(failed.unwrap_err().is_out_of_space() && disk_full_gate.needs_restart());
-    assert_eq!(subject.value("key").as_deref(), Some("before"));
-    // The compactor calls this when it hits the full disk too. After the failed apply, the call must return at once,
-    // because shutdown waits for the compactor thread.
-    disk_full_gate.wait_for_restart();
 }

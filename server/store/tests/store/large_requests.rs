@@ -15,14 +15,14 @@ use super::model::{actions, to_request};
 use super::*;
 
 /// Counts the rows that are looked up, and calls `after_write`.
-struct Observed<B, F> {
+pub struct Observed<B, F> {
     inner: B,
     after_write: F,
     rows_read: AtomicUsize,
 }
 
 /// Opens a store that writes every revision with two changes in parts.
-fn observe<B, F>(inner: B, after_write: F) -> (TestStore, Arc<Observed<B, F>>)
+pub fn observe<B, F>(inner: B, after_write: F) -> (TestStore, Arc<Observed<B, F>>)
 where
     Observed<B, F>: Backend + 'static,
 {

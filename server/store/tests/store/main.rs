@@ -5,6 +5,7 @@
 mod alarms;
 mod compaction;
 mod concurrency;
+mod failed_writes;
 mod kv;
 mod large_requests;
 mod leases;

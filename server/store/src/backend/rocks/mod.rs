@@ -147,8 +147,8 @@ impl RocksBackend {
         result.map_err(Error::from).inspect_err(|error| self.corruption.report(error))
     }
 
-    /// Converts the result of a write. On ENOSPC, blocks until the member restarts, because RocksDB rejects all writes
-    /// until it is reopened.
+    /// Converts the result of a write. On ENOSPC, blocks until the member restarts, because RocksDB may reject all
+    /// writes until it is reopened.
     fn check_write(&self, written: Result<(), rocksdb::Error>) -> Result<(), Error> {
         self.check_corruption(written).inspect_err(|error| {
             if error.is_out_of_space() {
