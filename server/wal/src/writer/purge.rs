@@ -1,5 +1,6 @@
 //! Removes the segments whose entries are purged.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use quorate_machine::mark;
@@ -60,7 +61,12 @@ impl Writer {
         // Fsync each removal before the next. Otherwise a crash could leave a gap between segments, and recovery would
         // fail.
         let disk = &self.options.disk;
-        if let Err(error) = disk.remove_file(&path).and_then(|()| disk.sync_dir(&self.dir)) {
+        let removed = match disk.remove_file(&path) {
+            // An administrator has removed it, or an earlier attempt whose fsync failed.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        };
+        if let Err(error) = removed.and_then(|()| disk.sync_dir(&self.dir)) {
             mark!("wal: removal of a purged segment fails");
             tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
             return false;

@@ -145,6 +145,19 @@ fn failed_segment_removal_is_retried_on_next_purge() {
 }
 
 #[test]
+fn purge_continues_after_segment_that_is_already_removed() {
+    let mut log = TestWal::new(1024, 0);
+    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
+    log.writer.step();
+    let oldest = log.segments().into_iter().min().unwrap();
+    log.disk.remove_file(&dir().join(oldest)).unwrap();
+    let before = log.segments().len();
+    log.purge(at(1, 50));
+    log.writer.step();
+    assert!(log.segments().len() < before);
+}
+
+#[test]
 fn create_is_atomic_under_io_errors() {
     for operation in [Operation::Sync, Operation::SyncDir, Operation::Write, Operation::Allocate] {
         for after in 0..3 {
