@@ -37,7 +37,7 @@ pub struct MemberArguments {
     /// Private key of --cert
     #[arg(long, env = "ETCDCTL_KEY", value_name = "FILE", value_parser = path_parser(), requires = "cert")]
     key: Option<PathBuf>,
-    /// User with the role root, if authentication is enabled
+    /// User, if authentication is enabled. It needs the role root, or for undo, permissions for the prefix
     #[arg(long, env = "ETCDCTL_USER", hide_env_values = true, value_name = "NAME[:PASSWORD]")]
     user: Option<String>,
     /// Password of --user. Prefer the environment variable: flags are visible in the process list
