@@ -21,7 +21,7 @@ pub enum Error {
     /// A response would have at least this size.
     #[error("grpc: trying to send message larger than max ({0} vs. {max})", max = crate::MAX_MESSAGE_BYTES)]
     MessageTooLarge(usize),
-    /// A batch of entries has failed earlier, so the state in memory is newer than the stored rows.
+    /// A batch has failed earlier, so the state in memory is newer than the stored rows.
     #[error("the store accepts no writes until it is reopened")]
     NeedsReopen,
     /// RocksDB failed.
@@ -90,7 +90,7 @@ impl Error {
         }
     }
 
-    /// Returns true if the disk or the user's disk quota is full.
+    /// Returns true if the disk is full. Outside RocksDB, the user's disk quota counts too.
     pub fn is_out_of_space(&self) -> bool {
         match self {
             Self::Database(error) => {

@@ -58,7 +58,7 @@ pub(super) struct State {
     /// Incremented whenever a snapshot replaces the whole state. Work that unlocks the state between its steps uses it
     /// to detect this.
     pub generation: u64,
-    /// Whether a batch has failed. The index and the other structures then have changes that the rows lack.
+    /// Whether a batch of entries or of compacted rows has failed. The state then has changes that the rows lack.
     pub has_failed: bool,
 }
 
@@ -131,6 +131,11 @@ impl State {
             _ if revision < self.compacted => Err(RequestError::Compacted),
             _ => Ok(()),
         }
+    }
+
+    /// Returns what an index lookup at `revision` must pass: `None` if the index has no later version.
+    pub(super) fn unless_newest(&self, revision: i64) -> Option<i64> {
+        (revision < self.revision || self.has_failed).then_some(revision)
     }
 
     /// Rejects reads below `revision` from this call on. The compactor removes the rows later.

@@ -257,7 +257,11 @@ impl CompactionJob {
         self.removed_rows += rows;
         let mut batch = self.removal(removed, last);
         index_log.log_removal(&*self.backend, &mut batch, self.generation);
-        shared.write_in_background(&*self.backend, batch)?;
+        shared.write_in_background(&*self.backend, batch).inspect_err(|_| {
+            // For the same reason, no later job may continue with this index.
+            let mut state = shared.write();
+            state.has_failed |= state.generation == self.generation;
+        })?;
         if !self.publish(shared, bytes, last) {
             return Ok(true);
         }

@@ -87,8 +87,7 @@ impl PinnedRead<'_> {
             return Err(RequestError::Compacted.into());
         }
         debug_assert!(self.revision <= state.revision, "only a snapshot can lower the revision");
-        let newest = revision == state.revision && !state.has_failed;
-        Ok(lookup(state, (!newest).then_some(revision)))
+        Ok(lookup(state, state.unless_newest(revision)))
     }
 }
 

@@ -32,7 +32,7 @@ impl Store {
         let mut selection = Selection::for_totals(request);
         loop {
             let state = self.shared.read();
-            let at = selection.revision().filter(|at| *at < state.revision);
+            let at = state.unless_newest(selection.revision().unwrap_or(state.revision));
             if at.is_some_and(|at| at < state.compacted) {
                 return ReadSize::default();
             }
