@@ -56,7 +56,7 @@ fn reads_see_last_stored_batch() {
         for requests in [vec![delete("a", "z")], vec![put("a", "new"), delete("b", "z")]] {
             let disk = MemoryBackend::default();
             let (mut subject, writes_left) = open(&disk);
-            subject.apply_all(('a'..'z').map(|key| put(&key.to_string(), "old")).collect());
+            subject.apply_all(('a'..='y').map(|key| put(&key.to_string(), "old")).collect());
             let before = reads(&subject.store);
             writes_left.store(stored_parts, Ordering::Relaxed);
             disk.set_full(stored_parts == 0);
