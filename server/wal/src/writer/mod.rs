@@ -140,8 +140,10 @@ impl Writer {
                 self.evict_old();
                 last_eviction = Instant::now();
             }
-            if is_eviction_due || self.is_removing {
-                self.finish_purges(self.options.purge_delay);
+            if (is_eviction_due || self.is_removing)
+                && let Err(failure) = self.finish_purges(self.options.purge_delay)
+            {
+                fail(&self.shared, failure, VecDeque::new());
             }
         }
         self.pipeline.stop();
@@ -204,7 +206,10 @@ impl Writer {
         self.shared.not_full.notify_waiters();
 
         match self.persist(&batch, commit) {
-            Ok(()) => self.finish(batch),
+            Ok(()) => self.finish(batch).unwrap_or_else(|failure| {
+                fail(&self.shared, failure, VecDeque::new());
+                Step::Stopped
+            }),
             Err(failure) => {
                 fail(&self.shared, failure, batch);
                 Step::Stopped
@@ -256,7 +261,7 @@ impl Writer {
     }
 
     /// Updates the readers' state after a batch has become durable, and then calls the callbacks.
-    fn finish(&mut self, batch: VecDeque<Command>) -> Step {
+    fn finish(&mut self, batch: VecDeque<Command>) -> Result<Step, WriteFailure> {
         let durable_seq = batch.iter().rev().find_map(|command| match command {
             Command::Append { append_seq, .. } => Some(*append_seq),
             _ => None,
@@ -298,18 +303,16 @@ impl Writer {
             }
         }
         if closing {
-            self.finish_purges(Duration::ZERO);
-            return Step::Stopped;
+            self.finish_purges(Duration::ZERO)?;
+            return Ok(Step::Stopped);
         }
         if let Some(index) = purged {
-            self.schedule_purge(index);
+            self.schedule_purge(index)?;
         }
-        let idle = self.shared.state.lock().queue.is_empty();
-        if idle && let Err(failure) = self.seal() {
-            fail(&self.shared, failure, VecDeque::new());
-            return Step::Stopped;
+        if !self.has_work() {
+            self.seal()?;
         }
-        Step::Wrote
+        Ok(Step::Wrote)
     }
 
     fn put_entry(&mut self, entry: &Entry) -> Result<(), WriteFailure> {
@@ -408,7 +411,7 @@ impl Writer {
         loop {
             match self.pipeline.take() {
                 Err(failure) if failure.is_out_of_space() && gate.wait() => {
-                    self.finish_purges(Duration::ZERO);
+                    self.finish_purges(Duration::ZERO)?;
                     if !gate.is_wal_blocked() {
                         tracing::error!(error = %failure, "no space for the WAL: writes are paused until disk space is freed");
                         gate.set_wal_blocked(true);
@@ -551,7 +554,7 @@ mod tests {
         wal.purge_through(wal.last(), drop).await.unwrap();
         writer.step();
         assert_eq!(writer.shared.state.lock().catalog.segment_count(), 2);
-        writer.finish_purges(Duration::ZERO);
+        writer.finish_purges(Duration::ZERO).unwrap();
         assert_eq!(writer.shared.state.lock().catalog.segment_count(), 1);
     }
 
@@ -568,10 +571,10 @@ mod tests {
         assert!(before > 3);
 
         wal.append(last, drop).await.unwrap();
-        writer.finish_purges(delay);
+        writer.finish_purges(delay).unwrap();
         assert_eq!((segments(&writer), writer.is_removing), (before - 1, true));
         writer.step();
-        writer.finish_purges(delay);
+        writer.finish_purges(delay).unwrap();
         assert_eq!((segments(&writer), writer.is_removing), (1, false));
     }
 
@@ -625,7 +628,7 @@ mod tests {
         writer.step();
         wal.purge_through(Position::new(99, 10), drop).await.unwrap();
         assert_eq!(wal.durable_index(), 0);
-        writer.finish(VecDeque::new());
+        writer.finish(VecDeque::new()).unwrap();
         assert_eq!(wal.durable_index(), 0, "an earlier batch has finished");
         writer.step();
         assert_eq!(wal.durable_index(), 10);

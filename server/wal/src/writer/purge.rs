@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_machine::mark;
 
 use super::Writer;
+use crate::error::WriteFailure;
 use crate::summary;
 
 /// Purged segments are kept only while this much can be written before the disk counts as full.
@@ -20,57 +21,58 @@ pub(crate) struct Purge {
 }
 
 impl Writer {
-    pub(super) fn schedule_purge(&mut self, index: u64) {
+    pub(super) fn schedule_purge(&mut self, index: u64) -> Result<(), WriteFailure> {
         let sequence = self.purge_sequence;
         self.purges.push_back(Purge { at: Instant::now(), index, sequence });
-        self.finish_purges(self.options.purge_delay);
+        self.finish_purges(self.options.purge_delay)?;
         let has_segments = self.shared.state.lock().catalog.oldest_below(index, sequence).is_some();
         if has_segments && !self.purges.is_empty() {
             // Closing the WAL removes them, so a restart couldn't rebuild the store from them.
             self.shared.state.lock().is_complete = false;
             tracing::info!(index, "delaying the removal of purged WAL segments, in case a copy is in progress");
         }
+        Ok(())
     }
 
     /// Removes the segments that were purged at least `delay` ago, and more while space is short.
     ///
     /// A delay lets hundreds of them accumulate, and each removal waits for the disk. So queued commands go first after
     /// each, unless space is short.
-    pub(super) fn finish_purges(&mut self, delay: Duration) {
+    pub(super) fn finish_purges(&mut self, delay: Duration) -> Result<(), WriteFailure> {
         self.is_removing = false;
         while let Some(&Purge { at, index, sequence }) = self.purges.front() {
             let is_urgent = delay.is_zero() || !self.options.disk.has_free_space(&self.dir, PURGE_DELAY_FREE_BYTES);
             if !is_urgent && at.elapsed() < delay {
-                return;
+                break;
             }
-            if !self.remove_oldest_segment(index, sequence) {
+            if !self.remove_oldest_segment(index, sequence)? {
                 self.purges.pop_front();
             } else if !is_urgent && self.has_work() {
                 self.is_removing = true;
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     /// Removes the oldest segment if it has no entry after `index`, and returns whether it did. Keeps segment `sequence`
     /// with the purge's snapshot marker, from which replay starts. A failed removal only wastes space, and the next
-    /// purge retries it.
-    fn remove_oldest_segment(&mut self, index: u64, sequence: u64) -> bool {
+    /// purge retries it. A failed fsync is an error.
+    fn remove_oldest_segment(&mut self, index: u64, sequence: u64) -> Result<bool, WriteFailure> {
         let oldest = self.shared.state.lock().catalog.oldest_below(index, sequence).map(|segment| segment.path.clone());
-        let Some(path) = oldest else { return false };
-        // Fsync each removal before the next. Otherwise a crash could leave a gap between segments, and recovery would
-        // fail.
+        let Some(path) = oldest else { return Ok(false) };
         let disk = &self.options.disk;
-        let removed = match disk.remove_file(&path) {
-            // An administrator has removed it, or an earlier attempt whose fsync failed.
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        };
-        if let Err(error) = removed.and_then(|()| disk.sync_dir(&self.dir)) {
+        // An administrator may have removed it.
+        if let Err(error) = disk.remove_file(&path)
+            && error.kind() != ErrorKind::NotFound
+        {
             mark!("wal: removal of a purged segment fails");
             tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
-            return false;
+            return Ok(false);
         }
+        // Fsync each removal before the next. Otherwise a crash could leave a gap between segments, and recovery would
+        // fail.
+        disk.sync_dir(&self.dir).map_err(|source| WriteFailure::new("sync WAL directory", &self.dir, source))?;
         self.summaries.retain(|(segment, _)| *segment != path);
         summary::remove(&**disk, &path);
         let mut state = self.shared.state.lock();
@@ -83,6 +85,6 @@ impl Writer {
         drop(state);
         drop(segment);
         tracing::info!(path = %path.display(), left, "removed a purged WAL segment");
-        true
+        Ok(true)
     }
 }

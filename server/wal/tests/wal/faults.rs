@@ -144,6 +144,21 @@ fn failed_segment_removal_is_retried_on_next_purge() {
     assert!(log.segments().len() < before);
 }
 
+/// A second fsync would prove nothing, and the removal of the next segment could leave a gap after a power loss.
+#[test]
+fn failed_fsync_of_segment_removal_poisons_wal() {
+    let mut log = TestWal::new(1024, 0);
+    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
+    log.writer.step();
+    let before = log.segments().len();
+    log.disk.set_fault(fault(Operation::SyncDir, ErrorKind::Other));
+    log.purge(at(1, 50));
+    assert_eq!(log.writer.step(), Step::Stopped);
+    assert!(log.wal.failed().borrow().is_some());
+    assert_eq!(log.segments().len(), before - 1);
+    assert_eq!(TestWal::open(&log.disk.crash(|| false), 1024, 0).unwrap().recovered.last, at(1, 60));
+}
+
 #[test]
 fn purge_continues_after_segment_that_is_already_removed() {
     let mut log = TestWal::new(1024, 0);
