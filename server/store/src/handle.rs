@@ -330,12 +330,14 @@ impl Store {
     }
 
     /// Makes the compactor skip its pauses, and waits until the last compaction has finished or failed.
-    pub async fn hurry_compaction(&self) {
+    pub async fn hurry_compaction(&self) -> Result<(), Error> {
         let (revision, mut failed) = (self.compact_revision(), self.shared.failed_compaction.subscribe());
         tokio::select! {
             biased;
-            _ = self.wait_compaction(revision) => {}
-            _ = failed.wait_for(|failed| *failed >= revision) => {}
+            finished = self.wait_compaction(revision) => finished,
+            Ok(failure) = failed.wait_for(|(failed, _)| *failed >= revision) => {
+                Err(Error::Dir(format!("cannot remove compacted rows: {}", failure.1)))
+            }
         }
     }
 

@@ -67,8 +67,9 @@ pub(super) struct Shared {
     pub checksums: Mutex<Checksums>,
     /// Copy of [`State::finished`] for callers that wait for a compaction.
     pub finished: watch::Sender<i64>,
-    /// The compact revision at the compactor's last failure. The compactor doesn't pause while this has receivers.
-    pub failed_compaction: watch::Sender<i64>,
+    /// The compact revision and the cause of the compactor's last failure. The compactor doesn't pause while this has
+    /// receivers.
+    pub failed_compaction: watch::Sender<(i64, String)>,
     pub options: Options,
     pub rules: Mutex<Rules>,
     pub awaited: Awaited,
@@ -96,7 +97,7 @@ impl Shared {
             compaction_hashes: Mutex::default(),
             checksums: Mutex::new(checksums),
             finished: watch::Sender::new(state.finished),
-            failed_compaction: watch::Sender::new(i64::MIN),
+            failed_compaction: watch::Sender::new((i64::MIN, String::new())),
             state: RwLock::new(state),
             is_contended: AtomicBool::new(false),
             writing: Mutex::default(),
@@ -158,6 +159,14 @@ impl Shared {
         drop(state);
         backend.wait_writable()?;
         Ok(guard)
+    }
+
+    /// Makes all later writes fail, unless a snapshot has replaced the store of this `generation`.
+    pub(super) fn reject_writes(&self, generation: u64) {
+        // A batch that is being applied must still be published, because its requests are acknowledged.
+        let _guard = self.writing.lock();
+        let mut state = self.write();
+        state.has_failed |= state.generation == generation;
     }
 
     /// Writes a batch from the compaction thread. On a full disk, it waits for the member's restart.

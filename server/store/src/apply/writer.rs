@@ -90,7 +90,7 @@ impl Writer {
     /// become readable and durable together, and readers never see a part of a revision. The position of every entry
     /// must be after the applied one.
     ///
-    /// After an error, reads see the last stored batch, and writes fail until the store is reopened.
+    /// After an error, reads of keys see the last stored batch, and writes fail until the store is reopened.
     pub fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Outcome>, Error> {
         check_order(self.shared.applied(), &entries)?;
         let mut outcomes = Vec::with_capacity(entries.len());
@@ -202,7 +202,7 @@ impl Writer {
     /// Installs a prepared snapshot from another member. Its directory is renamed, not copied, so it must be on the
     /// same file system. All handles switch to the new data, and watchers receive the events that they missed.
     pub fn install_snapshot(&mut self, prepared: PreparedSnapshot) -> Result<(), Error> {
-        replace::replace(&self.shared, prepared)?;
+        replace::replace(&self.shared, prepared).inspect_err(|error| self.shared.restart_if_full(error))?;
         self.hub.reset(self.shared.revision());
         self.compactor.wake();
         Ok(())

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_format::error_chain;
 use quorate_format::go_size::format_size;
 use quorate_machine::mark;
 use quorate_machine::pacing::Pacer;
@@ -67,7 +68,7 @@ impl CompactionLoop {
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
             self.index_log.discard();
             self.shared.options.corruption.report(&error);
-            self.shared.failed_compaction.send_replace(self.shared.read().compacted);
+            self.shared.failed_compaction.send_replace((self.shared.read().compacted, error_chain(&error)));
             NextStep::Wait
         });
         let NextStep::Pause(pause) = next else { return next };
@@ -257,11 +258,8 @@ impl CompactionJob {
         self.removed_rows += rows;
         let mut batch = self.removal(removed, last);
         index_log.log_removal(&*self.backend, &mut batch, self.generation);
-        shared.write_in_background(&*self.backend, batch).inspect_err(|_| {
-            // For the same reason, no later job may continue with this index.
-            let mut state = shared.write();
-            state.has_failed |= state.generation == self.generation;
-        })?;
+        // For the same reason, no later job may continue with this index after a failed write.
+        shared.write_in_background(&*self.backend, batch).inspect_err(|_| shared.reject_writes(self.generation))?;
         if !self.publish(shared, bytes, last) {
             return Ok(true);
         }

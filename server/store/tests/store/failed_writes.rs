@@ -104,7 +104,8 @@ fn deleted_key_stays_deleted_after_failed_removal_of_its_rows() {
     writes_left.store(1, Ordering::Relaxed);
     subject.apply(compact(5)).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(subject.store.hurry_compaction());
+    let error = runtime.block_on(subject.store.hurry_compaction()).unwrap_err().to_string();
+    assert!(error.starts_with("cannot remove compacted rows: "), "{error}");
     disk.set_full(false);
     if try_apply(&mut subject, vec![put("b", "3"), compact(6)]).is_ok() {
         subject.wait_compaction(6);
@@ -127,4 +128,19 @@ fn failed_write_requests_restart() {
     // The compactor calls this when it hits the full disk too. After the failed apply, the call must return at once,
     // because shutdown waits for the compactor thread.
     disk_full_gate.wait_for_restart();
+}
+
+#[test]
+fn failed_snapshot_installation_requests_restart() {
+    let (dir, disk_full_gate) = (tempfile::tempdir().unwrap(), DiskFullGate::new());
+    let [leader, received, follower] = ["leader", "received", "follower"].map(|name| dir.path().join(name));
+    let mut leader = TestStore::in_dir(&leader);
+    leader.put("key", "value");
+    leader.store.checkpoint(&received).unwrap();
+    // The installation writes this file first.
+    std::os::unix::fs::symlink("/dev/full", received.join("INSTALLED")).unwrap();
+    let options = Options { disk_full_gate: disk_full_gate.clone(), ..options() };
+    let mut follower = TestStore::new(Store::open(&follower, options).unwrap());
+    assert!(follower.install_snapshot(&received).unwrap_err().is_out_of_space());
+    assert!(disk_full_gate.needs_restart());
 }

@@ -127,7 +127,7 @@ fn stage(
     }
     target.check_users(&store)?;
     // Older etcd releases lose revisions if they start during a compaction.
-    futures::executor::block_on(store.wait_compaction(store.compact_revision()))?;
+    futures::executor::block_on(store.hurry_compaction())?;
     let (applied, cluster) = (store.applied(), cluster(&store, layout)?);
 
     let total_bytes = store.size().in_use.unsigned_abs();

@@ -64,8 +64,8 @@ impl Service {
             return;
         }
         if self.member.alarms().iter().any(|alarm| matches!(alarm, Alarm::NoSpace)) {
-            // Without that space, the next put would raise the alarm again.
-            store.hurry_compaction().await;
+            // Without that space, the next put would raise the alarm again. The compactor logs its own failure.
+            let _ = store.hurry_compaction().await;
         } else if timeout_at(deadline, store.hurry_compaction()).await.is_err() {
             tracing::info!("the compaction is unfinished, so this defragmentation frees only part of its space");
         }
