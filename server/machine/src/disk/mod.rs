@@ -38,6 +38,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the names in a directory, in no particular order. If the directory doesn't exist, the error's kind is
     /// `NotFound`.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
+    /// Fsyncs a directory. If the error's kind is `ResourceBusy`, no file descriptor was available. No fsync has run
+    /// then, so a retry is safe.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Returns whether a file or directory exists. An I/O error counts as false.
     fn exists(&self, path: &Path) -> bool {

@@ -91,7 +91,12 @@ impl Disk for RealDisk {
         if self.no_fsync {
             return Ok(());
         }
-        fs::File::open(dir)?.sync_all()
+        match fs::File::open(dir) {
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) => {
+                Err(io::Error::new(io::ErrorKind::ResourceBusy, error))
+            }
+            opened => opened?.sync_all(),
+        }
     }
 
     fn exists(&self, path: &Path) -> bool {

@@ -62,17 +62,24 @@ impl Writer {
         let oldest = self.shared.state.lock().catalog.oldest_below(index, sequence).map(|segment| segment.path.clone());
         let Some(path) = oldest else { return Ok(false) };
         let disk = &self.options.disk;
-        // An administrator may have removed it.
-        if let Err(error) = disk.remove_file(&path)
-            && error.kind() != ErrorKind::NotFound
-        {
-            mark!("wal: removal of a purged segment fails");
-            tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
-            return Ok(false);
-        }
+        let removed = match disk.remove_file(&path) {
+            // An administrator has removed it, or an earlier attempt that couldn't open the directory.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        };
         // Fsync each removal before the next. Otherwise a crash could leave a gap between segments, and recovery would
         // fail.
-        disk.sync_dir(&self.dir).map_err(|source| WriteFailure::new("sync WAL directory", &self.dir, source))?;
+        match removed.map(|()| disk.sync_dir(&self.dir)) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) if error.kind() != ErrorKind::ResourceBusy => {
+                return Err(WriteFailure::new("sync WAL directory", &self.dir, error));
+            }
+            Ok(Err(error)) | Err(error) => {
+                mark!("wal: removal of a purged segment fails");
+                tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
+                return Ok(false);
+            }
+        }
         self.summaries.retain(|(segment, _)| *segment != path);
         summary::remove(&**disk, &path);
         let mut state = self.shared.state.lock();

@@ -160,6 +160,20 @@ fn failed_fsync_of_segment_removal_poisons_wal() {
 }
 
 #[test]
+fn purge_without_file_descriptors_is_retried_on_next_purge() {
+    let mut log = TestWal::new(1024, 0);
+    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
+    log.writer.step();
+    let before = log.segments().len();
+    log.disk.set_fault(fault(Operation::SyncDir, ErrorKind::ResourceBusy));
+    log.purge(at(1, 50));
+    assert_eq!((log.writer.step(), log.segments().len()), (Step::Wrote, before - 1));
+    log.purge(at(1, 51));
+    log.writer.step();
+    assert!(log.segments().len() < before - 1);
+}
+
+#[test]
 fn purge_continues_after_segment_that_is_already_removed() {
     let mut log = TestWal::new(1024, 0);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
