@@ -202,7 +202,8 @@ impl Writer {
     /// Installs a prepared snapshot from another member. Its directory is renamed, not copied, so it must be on the
     /// same file system. All handles switch to the new data, and watchers receive the events that they missed.
     pub fn install_snapshot(&mut self, prepared: PreparedSnapshot) -> Result<(), Error> {
-        replace::replace(&self.shared, prepared).inspect_err(|error| self.shared.restart_if_full(error))?;
+        // On a full disk, the member exits instead of waiting for space. The next start deletes the superseded database.
+        replace::replace(&self.shared, prepared)?;
         self.hub.reset(self.shared.revision());
         self.compactor.wake();
         Ok(())

@@ -129,18 +129,3 @@ fn failed_write_requests_restart() {
     // because shutdown waits for the compactor thread.
     disk_full_gate.wait_for_restart();
 }
-
-#[test]
-fn failed_snapshot_installation_requests_restart() {
-    let (dir, disk_full_gate) = (tempfile::tempdir().unwrap(), DiskFullGate::new());
-    let [leader, received, follower] = ["leader", "received", "follower"].map(|name| dir.path().join(name));
-    let mut leader = TestStore::in_dir(&leader);
-    leader.put("key", "value");
-    leader.store.checkpoint(&received).unwrap();
-    // The installation writes this file first.
-    std::os::unix::fs::symlink("/dev/full", received.join("INSTALLED")).unwrap();
-    let options = Options { disk_full_gate: disk_full_gate.clone(), ..options() };
-    let mut follower = TestStore::new(Store::open(&follower, options).unwrap());
-    assert!(follower.install_snapshot(&received).unwrap_err().is_out_of_space());
-    assert!(disk_full_gate.needs_restart());
-}
