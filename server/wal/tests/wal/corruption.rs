@@ -247,9 +247,7 @@ fn corruption_error_names_file_and_offset() {
 
 #[test]
 fn open_rejects_missing_segment_even_after_power_loss() {
-    let mut log = TestWal::new(1024, 0);
-    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
-    log.writer.step();
+    let log = TestWal::with_several_segments();
     let names = log.segments();
     assert!(names.len() > 4);
     for (at, name, survives) in names.iter().enumerate().flat_map(|(at, name)| [(at, name, true), (at, name, false)]) {

@@ -130,9 +130,7 @@ fn wal_reports_almost_full_when_next_segment_has_no_space() {
 
 #[test]
 fn failed_segment_removal_is_retried_on_next_purge() {
-    let mut log = TestWal::new(1024, 0);
-    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
-    log.writer.step();
+    let mut log = TestWal::with_several_segments();
     let before = log.segments().len();
     log.disk.set_fault(fault(Operation::Remove, ErrorKind::PermissionDenied));
     log.purge(at(1, 30));
@@ -147,9 +145,7 @@ fn failed_segment_removal_is_retried_on_next_purge() {
 /// A second fsync would prove nothing, and the removal of the next segment could leave a gap after a power loss.
 #[test]
 fn failed_fsync_of_segment_removal_poisons_wal() {
-    let mut log = TestWal::new(1024, 0);
-    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
-    log.writer.step();
+    let mut log = TestWal::with_several_segments();
     let before = log.segments().len();
     log.disk.set_fault(fault(Operation::SyncDir, ErrorKind::Other));
     log.purge(at(1, 50));
@@ -161,9 +157,7 @@ fn failed_fsync_of_segment_removal_poisons_wal() {
 
 #[test]
 fn purge_without_file_descriptors_is_retried_on_next_purge() {
-    let mut log = TestWal::new(1024, 0);
-    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
-    log.writer.step();
+    let mut log = TestWal::with_several_segments();
     let before = log.segments().len();
     log.disk.set_fault(fault(Operation::SyncDir, ErrorKind::ResourceBusy));
     log.purge(at(1, 50));
@@ -175,9 +169,7 @@ fn purge_without_file_descriptors_is_retried_on_next_purge() {
 
 #[test]
 fn purge_continues_after_segment_that_is_already_removed() {
-    let mut log = TestWal::new(1024, 0);
-    log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
-    log.writer.step();
+    let mut log = TestWal::with_several_segments();
     let oldest = log.segments().into_iter().min().unwrap();
     log.disk.remove_file(&dir().join(oldest)).unwrap();
     let before = log.segments().len();

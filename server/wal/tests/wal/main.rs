@@ -73,6 +73,14 @@ impl TestWal {
         Self::open(&new_disk(segment_bytes), segment_bytes, tail_bytes).unwrap()
     }
 
+    /// Returns a WAL whose segments of 1 KiB hold the durable entries 1 to 60.
+    fn with_several_segments() -> Self {
+        let mut log = Self::new(1024, 0);
+        log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
+        log.writer.step();
+        log
+    }
+
     fn open(disk: &MemoryDisk, segment_bytes: u64, tail_bytes: usize) -> Result<Self, Error> {
         Self::open_with(disk, options(disk, segment_bytes, tail_bytes))
     }
