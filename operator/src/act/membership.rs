@@ -63,8 +63,9 @@ pub async fn execute(
         Step::Reinstate { member } => retire(&members, member, None).await?,
         Step::RecordPeerUrl { member, peer_url } => patch_spec(member, json!({"peerUrl": peer_url})).await?,
         Step::UpdatePeerUrl { id, peer_url, .. } => leader_client(view, connections)?.update(*id, peer_url).await?,
-        Step::AddLearner { peer_url, .. } => leader_client(view, connections)?.add_learner(peer_url).await?,
+        Step::AddLearner { peer_url, .. } => add_learner(peer_url, view, connections).await?,
         Step::PromoteLearner { id, .. } => leader_client(view, connections)?.promote(*id).await?,
+        // No other voter may overrule the leader here: only the leader notices followers that can receive but not send.
         Step::RemoveMember { id, .. } => leader_client(view, connections)?.remove(*id).await?,
         // `reconcile::migration` executes this step, because it calls the migration mirror and not a member.
         Step::CutOver => {}
@@ -116,6 +117,24 @@ async fn delete_member(members: &Api<EtcdMember>, member: &str, namespace: &str,
     ignore_gone(members.delete(member, &DeleteParams::default()).await)
 }
 
+/// Asks the leader to add a learner, and then one voter after another while they report an unhealthy cluster.
+///
+/// etcd judges that by the member's own connections, before it proposes anything. After one late failure of a message,
+/// it counts a connected peer as inactive until that peer reconnects, which may never happen. A learner doesn't change
+/// the quorum, so any voter may add it.
+async fn add_learner(peer_url: &str, view: Option<&ClusterView>, connections: &Connections) -> Result<(), Error> {
+    let first = leader_client(view, connections)?;
+    let mut result = first.add_learner(peer_url).await.map_err(Error::from);
+    let voters = view.map(ClusterView::ready_voters).unwrap_or_default();
+    for (id, client) in &connections.clients {
+        let is_other_voter = voters.contains(id) && client.member() != first.member();
+        if is_other_voter && matches!(result, Err(Error::Unhealthy(_))) {
+            result = client.add_learner(peer_url).await.map_err(Error::from);
+        }
+    }
+    result
+}
+
 fn client_of(id: u64, connections: &Connections) -> Result<&etcd_client::Client, Error> {
     connections.clients.iter().find(|(found, _)| *found == id).map(|(_, client)| client).ok_or(Error::Unreachable)
 }
@@ -129,4 +148,90 @@ pub fn leader_client<'a>(
     let is_voter = |id: u64| view.and_then(|view| view.entry(id)).is_some_and(|entry| !entry.is_learner);
     let preference = |(id, _): &&(u64, etcd_client::Client)| (*id == leader, is_voter(*id));
     connections.clients.iter().max_by_key(preference).map(|(_, client)| client).ok_or(Error::Unreachable)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+
+    use http_body_util::{BodyExt, Full};
+    use hyper::header::{HeaderMap, HeaderValue};
+    use hyper::server::conn::http2;
+    use hyper::service::service_fn;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::observe::{EndpointStatus, MemberEntry};
+    use crate::reconcile::fixture;
+
+    const LEADER: u64 = 2;
+    const LEARNER: u64 = 4;
+    const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
+
+    /// Connects to a member that records its ID for each request, and fails it with `error` unless that is empty.
+    async fn member(id: u64, error: &'static str, asked: Arc<Mutex<Vec<u64>>>) -> etcd_client::Client {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let respond = service_fn(move |_| {
+            asked.lock().push(id);
+            let mut trailers = HeaderMap::new();
+            trailers.insert("grpc-status", HeaderValue::from_static(if error.is_empty() { "0" } else { "14" }));
+            trailers.insert("grpc-message", HeaderValue::from_static(error));
+            let empty_message = Full::new(&[0_u8; 5][..]);
+            let body = empty_message.with_trailers(std::future::ready(Some(Ok(trailers))));
+            std::future::ready(Ok::<_, Infallible>(hyper::Response::new(body)))
+        });
+        tokio::spawn(async move {
+            let stream = TokioIo::new(listener.accept().await.unwrap().0);
+            http2::Builder::new(TokioExecutor::new()).serve_connection(stream, respond).await
+        });
+        etcd_client::Client::connect_to_url(&id.to_string(), &url, None).await.unwrap()
+    }
+
+    /// Executes a step on members 1 to 4, which respond with `errors`. Returns the result, and who was asked.
+    async fn ask(step: &Step, errors: [&'static str; 4]) -> (Result<(), Error>, Vec<u64>) {
+        let (mut view, mut connections, asked) = (ClusterView::default(), Connections::default(), Arc::default());
+        for (id, error) in (1..).zip(errors) {
+            view.entries.push(MemberEntry { id, is_learner: id == LEARNER, ..MemberEntry::default() });
+            view.statuses.insert(id, EndpointStatus { leader: LEADER, ..EndpointStatus::default() });
+            connections.clients.push((id, member(id, error, Arc::clone(&asked)).await));
+        }
+        let (client, _) = fixture::api(|_, _| (404, json!({})));
+        let result = execute(step, "default", &client, Some(&view), &connections).await;
+        (result, std::mem::take(&mut *asked.lock()))
+    }
+
+    fn add() -> Step {
+        Step::AddLearner { member: "new".to_owned(), peer_url: "http://new:2380".to_owned() }
+    }
+
+    #[tokio::test]
+    async fn other_voter_adds_learner_if_leader_reports_unhealthy_cluster() {
+        let (result, asked) = ask(&add(), ["", UNHEALTHY, "", ""]).await;
+        assert_eq!((result.is_ok(), asked), (true, vec![LEADER, 1]));
+    }
+
+    #[tokio::test]
+    async fn addition_fails_if_all_voters_report_unhealthy_cluster() {
+        let (result, asked) = ask(&add(), [UNHEALTHY, UNHEALTHY, UNHEALTHY, ""]).await;
+        assert!(matches!(result, Err(Error::Unhealthy(_))), "{result:?}");
+        assert_eq!(asked, [LEADER, 1, 3]);
+    }
+
+    #[tokio::test]
+    async fn removal_that_leader_refuses_goes_to_no_other_voter() {
+        let (result, asked) = ask(&Step::RemoveMember { member: None, id: 3 }, ["", UNHEALTHY, "", ""]).await;
+        assert!(matches!(result, Err(Error::Unhealthy(_))), "{result:?}");
+        assert_eq!(asked, [LEADER]);
+    }
+
+    #[tokio::test]
+    async fn change_that_may_have_taken_effect_is_not_repeated() {
+        for error in ["", "etcdserver: request timed out"] {
+            let (result, asked) = ask(&add(), ["", error, "", ""]).await;
+            assert_eq!((result.is_ok(), asked), (error.is_empty(), vec![LEADER]));
+        }
+    }
 }
