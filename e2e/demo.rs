@@ -84,7 +84,8 @@ async fn up(arguments: &Arguments) -> Result<Kubernetes, Error> {
 async fn install(kubernetes: &Kubernetes) -> Result<(), Error> {
     let repository = binaries::repository();
     let chart = repository.join("charts/quorate-operator").display().to_string();
-    let flags = ["--namespace", "quorate-system", "--create-namespace", "--wait"];
+    // The nodes have the images under the names of the archives.
+    let flags = ["--namespace", "quorate-system", "--create-namespace", "--wait", "--set=registry.mirror=ghcr.io"];
     kubernetes.helm(&[&["install", "quorate-operator", chart.as_str()][..], &flags].concat()).await?.success()?;
     let sample = repository.join("docs/operator/sample.yaml").display().to_string();
     kubernetes.kubectl(&["apply", "--filename", &sample]).await?.success()?;

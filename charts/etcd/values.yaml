@@ -22,9 +22,9 @@ commonAnnotations: {}
 # Additional objects of the release.
 extraDeploy: []
 
-# The default image isn't published. Push it to your own registry: see docs/operator/install.md#images.
 image:
-  registry: ghcr.io
+  # Required: the registry to which you pushed the images. See docs/operator/install.md#images.
+  registry: ""
   repository: quorate/quorate
   # Defaults to the release that this chart belongs to.
   tag: ""

@@ -1,10 +1,9 @@
 # Operator replicas, with leader election. Failover takes about 15 seconds.
 replicas: 2
 
-# The default images aren't published. Push them to your own registry and set `mirror`: see
-# docs/operator/install.md#images.
 registry:
-  # Replaces ghcr.io in the operator, backup and default member images, such as registry.example/mirror.
+  # The registry to which you pushed the images, such as registry.example/team: see docs/operator/install.md#images.
+  # Required, unless both image.repository and memberImage are set.
   mirror: ""
   # Image pull Secrets for operator, member and backup pods. They must also exist in every namespace with clusters.
   pullSecrets: []
@@ -19,7 +18,8 @@ proxy:
   exceptions: ""
 
 image:
-  repository: ghcr.io/quorate/quorate-operator
+  # Defaults to quorate/quorate-operator in registry.mirror.
+  repository: ""
   # Defaults to the chart's appVersion, prefixed with v.
   tag: ""
   # Digest of the image, such as sha256:…. If set, the tag is ignored.
@@ -28,7 +28,7 @@ image:
 # Additional image pull Secrets, for the operator pods only.
 imagePullSecrets: []
 
-# Default member image, including its tag. If empty, the operator uses its built-in default.
+# Default member image, including its tag. Defaults to this release of quorate/quorate in registry.mirror.
 memberImage: ""
 
 log:
@@ -101,9 +101,8 @@ metrics:
     # QuorateBackupTooOld fires when a schedule's last successful backup is older than this. Set it above twice the
     # backup interval to tolerate one failed backup.
     backupAgeSeconds: 93600
-    # Base of each alert's runbook_url: the directory that contains docs/. The default isn't published, so point it at
-    # your copy of the repository.
-    runbooks: https://github.com/quorate/quorate/blob/main
+    # The URL of your copy of the manual or the repository, up to /docs/. With it, each alert gets a runbook_url.
+    runbooks: ""
   dashboards:
     # Creates a ConfigMap for each file in files/dashboards/. The Grafana sidecar of kube-prometheus-stack discovers
     # them by the label below.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use quorate_operator::desired::platform::{AssignsIds, Platform, mirrored, proxy};
+use quorate_operator::desired::platform::{AssignsIds, Platform, default_image, proxy};
 use quorate_operator::{act, crd, log, run, watch};
 
 #[derive(Parser)]
@@ -36,14 +36,15 @@ struct Run {
     /// Watches only this namespace. Watches all namespaces if not given.
     #[arg(long, env = "QUORATE_NAMESPACE", value_name = "NAMESPACE")]
     namespace: Option<String>,
-    /// Container image for members whose EtcdCluster doesn't name an image.
-    #[arg(long, env = "QUORATE_IMAGE", value_name = "IMAGE", default_value = concat!("ghcr.io/quorate/quorate:v", env!("CARGO_PKG_VERSION")))]
-    image: String,
+    /// Container image for members whose EtcdCluster doesn't name an image. Defaults to this release in --registry.
+    #[arg(long, env = "QUORATE_IMAGE", value_name = "IMAGE")]
+    image: Option<String>,
     /// Container image for pods that take, record or restore backups. It must contain `quorate-backup`, as this
-    /// operator's own image does.
-    #[arg(long, env = "QUORATE_WORKER_IMAGE", value_name = "IMAGE", default_value = concat!("ghcr.io/quorate/quorate-operator:v", env!("CARGO_PKG_VERSION")))]
-    worker_image: String,
-    /// Registry mirror, such as `registry.example/mirror`. It replaces `ghcr.io` in the default images.
+    /// operator's own image does. Defaults to that image in --registry.
+    #[arg(long, env = "QUORATE_WORKER_IMAGE", value_name = "IMAGE")]
+    worker_image: Option<String>,
+    /// Registry to which `make images` has pushed the images, such as `registry.example/team`. Required, unless both
+    /// --image and --worker-image are given.
     #[arg(long, env = "QUORATE_REGISTRY", value_name = "REGISTRY")]
     registry: Option<String>,
     /// Default image pull secrets, for pods whose resource sets none. They must exist in every namespace with a
@@ -131,12 +132,17 @@ fn run(arguments: Run) -> Result<(), Box<dyn std::error::Error>> {
     log::init(arguments.log_level, arguments.log_format);
     let host = || std::fs::read_to_string("/proc/sys/kernel/hostname").map(|name| name.trim().to_owned());
     let identity = arguments.identity.map_or_else(host, Ok)?;
-    let mirror = arguments.registry.as_deref();
+    let image = |given, name| {
+        default_image(given, name, arguments.registry.as_deref()).ok_or(
+            "this project publishes no images: set --registry to the registry with yours, or both --image and \
+             --worker-image. See docs/operator/install.md#images",
+        )
+    };
     let settings = run::Settings {
         watch: watch::Settings {
             namespace: arguments.namespace,
-            image: mirrored(arguments.image, mirror),
-            worker_image: mirrored(arguments.worker_image, mirror),
+            image: image(arguments.image, "quorate")?,
+            worker_image: image(arguments.worker_image, "quorate-operator")?,
             platform: Platform {
                 assigns_ids: arguments.platform_assigns_ids.explicit(),
                 pull_secrets: arguments.pull_secrets,

@@ -31,11 +31,11 @@
 {{- include "etcd.metadata" (set . "labels" (include "etcd.backup.selector" .root)) -}}
 {{- end -}}
 
-{{/* The image and pull policy of quorate-backup, which only the operator's image has. */}}
-{{- define "etcd.backup.imageFields" -}}
-{{- $image := (include "etcd.backup.values" . | fromJson).image -}}
+{{/* The image of quorate-backup, which only the operator's image has. Prints a map like `image`, as JSON. */}}
+{{- define "etcd.backup.image" -}}
+{{- $image := deepCopy .Values.disasterRecovery.image -}}
 {{- $_ := set $image "repository" ($image.repository | default (print .Values.image.repository "-operator")) -}}
-{{- include "etcd.imageFields" (list . (merge $image (pick .Values.image "registry" "pullPolicy"))) -}}
+{{- merge $image (pick .Values.image "registry" "pullPolicy") | toJson -}}
 {{- end -}}
 
 {{/* The variables with which quorate-backup connects to the members, as a map. */}}
@@ -123,7 +123,7 @@ spec:
   {{- end }}
   containers:
     - name: etcd-snapshotter
-      {{- include "etcd.backup.imageFields" $root | nindent 6 }}
+      {{- include "etcd.imageFields" (list $root (include "etcd.backup.image" $root | fromJson)) | nindent 6 }}
       command: [/usr/local/bin/quorate-backup]
       args: {{- toYaml $args | nindent 8 }}
       {{- $env := include "etcd.variables" (set (.env | default dict) "TMPDIR" "/tmp") | fromJsonArray }}
@@ -193,6 +193,9 @@ disasterRecovery.cronjob.keepFor: must be a time such as 7d or 1h30m
 {{- end }}
 {{- end }}
 {{- if or .enabled .restore.id }}
+{{- if or .image.registry .image.repository }}
+{{- include "etcd.refuseRegistry" (list $ "disasterRecovery.image" (include "etcd.backup.image" $ | fromJson)) }}
+{{- end }}
 {{- if and .store.url (not (regexMatch "^(s3|gs|az)://." (tpl .store.url $))) }}
 disasterRecovery.store.url: must begin with s3://, gs:// or az://. Leave it empty to use a PVC
 {{- end }}

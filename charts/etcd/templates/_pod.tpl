@@ -1,11 +1,19 @@
-{{/* Takes (list $ IMAGE). Prints a container's image and pull policy. */}}
+{{/* Takes (list $ IMAGE). Prints the image's name without a tag. */}}
+{{- define "etcd.imageName" -}}
+{{- list ((first .).Values.global.imageRegistry | default (last .).registry) (last .).repository | compact | join "/" -}}
+{{- end -}}
+
+{{/*
+Takes (list $ IMAGE). Prints a container's image and pull policy. ghcr.io/quorate/ is only the images' name in the
+archives. Someone else may own it, so such an image must have been loaded onto the node.
+*/}}
 {{- define "etcd.imageFields" -}}
 {{- $root := first . -}}
+{{- $name := include "etcd.imageName" . -}}
 {{- with last . -}}
-{{- $name := list ($root.Values.global.imageRegistry | default .registry) .repository | compact | join "/" -}}
 {{- $tag := .tag | default (print "v" $root.Chart.Version) -}}
 image: {{ empty .digest | ternary (print $name ":" $tag) (print $name "@" .digest) | quote }}
-imagePullPolicy: {{ .pullPolicy }}
+imagePullPolicy: {{ hasPrefix "ghcr.io/quorate/" $name | ternary "Never" .pullPolicy }}
 {{- end -}}
 {{- end -}}
 

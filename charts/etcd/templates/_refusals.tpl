@@ -10,6 +10,7 @@ image.repository: {{ $values.image.repository }} isn't Quorate. Set image.regist
 {{- else if regexMatch "-debian-[0-9]+-r[0-9]+$" (toString $values.image.tag) }}
 image.tag: {{ $values.image.tag }} is a tag of Bitnami. Set image.tag=v{{ .Chart.Version }}
 {{- end }}
+{{- include "etcd.refuseRegistry" (list . "image" $values.image) }}
 {{- if not (regexMatch "^[0-9]+$" (toString $values.replicaCount)) }}
 replicaCount: must be a whole number
 {{- else if and (eq (int $values.replicaCount) 2) (not $values.persistence.enabled) }}
@@ -109,6 +110,17 @@ auth.{{ $side }}.secureTransport: needs existingSecret or useAutoTLS
 {{- if and $tls.enableAuthentication (not $hasFiles) }}
 auth.{{ $side }}.enableAuthentication: needs secureTransport with existingSecret, and without useAutoTLS
 {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/*
+Takes (list $ KEY IMAGE). Prints a line if the image would come from an account at Docker Hub that the user hasn't
+chosen: a name without a host means Docker Hub, and Bitnami's values set that registry.
+*/}}
+{{- define "etcd.refuseRegistry" -}}
+{{- $name := include "etcd.imageName" (list (first .) (last .)) -}}
+{{- if or (not (regexMatch "^(localhost|[^/]*[.:][^/]*)/" $name)) (regexMatch "^([^/]*[.])?docker[.]io/quorate/" $name) }}
+{{ index . 1 }}.registry: this project publishes no images. Push them with `make images REGISTRY=HOST`, and set {{ index . 1 }}.registry to HOST. See docs/operator/install.md#images
 {{- end }}
 {{- end -}}
 

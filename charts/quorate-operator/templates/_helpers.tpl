@@ -28,9 +28,18 @@ default
 {{- end -}}
 {{- end -}}
 
+{{- /*
+The operator's image. ghcr.io/quorate/ is only the images' name in the archives, and registry.mirror replaces its host.
+*/ -}}
 {{- define "operator.image" -}}
-{{- $repository := .Values.image.repository -}}
-{{- with (.Values.registry).mirror -}}
+{{- if not (or .Values.registry.mirror (and .Values.image.repository .Values.memberImage)) -}}
+{{- fail "registry.mirror: this project publishes no images. Push them with `make images REGISTRY=HOST`, and add --set registry.mirror=HOST. See docs/operator/install.md#images" -}}
+{{- end -}}
+{{- if regexMatch "(^|[.])docker[.]io$" .Values.registry.mirror -}}
+{{- fail "registry.mirror: docker.io/quorate doesn't belong to this project. For your own account, set image.repository and memberImage instead" -}}
+{{- end -}}
+{{- $repository := .Values.image.repository | default "ghcr.io/quorate/quorate-operator" -}}
+{{- with .Values.registry.mirror -}}
 {{- $repository = regexReplaceAll "^ghcr[.]io/" $repository (printf "%s/" .) -}}
 {{- end -}}
 {{- if .Values.image.digest -}}
@@ -40,6 +49,11 @@ default
 {{- end -}}
 {{- end -}}
 
+{{- /* Someone else may own ghcr.io/quorate, so an image with that name must have been loaded onto the node. */ -}}
+{{- define "operator.pullPolicy" -}}
+{{- hasPrefix "ghcr.io/quorate/" (include "operator.image" .) | ternary "Never" .Values.image.pullPolicy -}}
+{{- end -}}
+
 {{- /* Non-empty if the platform assigns pod UIDs. */ -}}
 {{- define "operator.assignsIds" -}}
 {{- if eq (toString .Values.platformAssignsIds) "auto" -}}
@@ -47,15 +61,13 @@ default
 {{- else if .Values.platformAssignsIds -}}yes{{- end -}}
 {{- end -}}
 
-{{- define "operator.runbookBase" -}}
-{{- .Values.metrics.rules.runbooks | default "https://github.com/quorate/quorate/blob/main" -}}
-{{- end -}}
-
 {{- /* Runbook annotations of an alert. Takes a list of the root context and the runbook's path. */ -}}
 {{- define "operator.runbook" -}}
 {{- $page := last . -}}
 runbook: {{ $page }}
-runbook_url: {{ include "operator.runbookBase" (first .) }}/{{ $page }}
+{{- with (first .).Values.metrics.rules.runbooks }}
+runbook_url: {{ . }}/{{ $page }}
+{{- end }}
 {{- end -}}
 
 {{- /* Least-privilege RBAC rules. The operator reads Secrets by name and can't list them. */ -}}
@@ -104,10 +116,10 @@ runbook_url: {{ include "operator.runbookBase" (first .) }}/{{ $page }}
 - apiGroups: [""]
   resources: [persistentvolumes]
   verbs: [get, patch]
-# Finds the zones of members, for leader priorities.
+# Finds the zones of members, and nodes to which a member can move.
 - apiGroups: [""]
   resources: [nodes]
-  verbs: [get]
+  verbs: [get, list]
 {{- end }}
 - apiGroups: [""]
   resources: [secrets]

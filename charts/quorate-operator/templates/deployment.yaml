@@ -20,7 +20,7 @@ spec:
       {{- end }}
     spec:
       serviceAccountName: {{ include "operator.serviceAccount" . }}
-      {{- with concat (.Values.imagePullSecrets | default list) ((.Values.registry).pullSecrets | default list) }}
+      {{- with concat (.Values.imagePullSecrets | default list) (.Values.registry.pullSecrets | default list) }}
       imagePullSecrets:
         {{- range uniq . }}
         - name: {{ . }}
@@ -37,31 +37,31 @@ spec:
       containers:
         - name: operator
           image: {{ include "operator.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          imagePullPolicy: {{ include "operator.pullPolicy" . }}
           args:
             - run
             - --listen-address=0.0.0.0:{{ .Values.metrics.port }}
             - --lease-namespace=$(POD_NAMESPACE)
             - --worker-image={{ include "operator.image" . }}
-            {{- with (.Values.registry).mirror }}
+            {{- with .Values.registry.mirror }}
             - --registry={{ . }}
             {{- end }}
-            {{- with (.Values.registry).pullSecrets }}
+            {{- with .Values.registry.pullSecrets }}
             - --pull-secrets={{ join "," . }}
             {{- end }}
-            {{- with (.Values.proxy).https }}
+            {{- with .Values.proxy.https }}
             - --https-proxy={{ . }}
             {{- end }}
-            {{- with (.Values.proxy).http }}
+            {{- with .Values.proxy.http }}
             - --http-proxy={{ . }}
             {{- end }}
-            {{- with (.Values.proxy).exceptions }}
+            {{- with .Values.proxy.exceptions }}
             - {{ printf "--no-proxy=%s" . | quote }}
             {{- end }}
-            {{- with (.Values.log).level }}
+            {{- with .Values.log.level }}
             - --log-level={{ . }}
             {{- end }}
-            {{- with (.Values.log).format }}
+            {{- with .Values.log.format }}
             - --log-format={{ . }}
             {{- end }}
             {{- with .Values.updates }}

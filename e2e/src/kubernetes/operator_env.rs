@@ -79,7 +79,7 @@ impl OperatorEnv {
             Flavour::Upstream => image.name(),
         };
         let install = ["install", "quorate-operator", &chart, "--namespace=quorate-system", "--create-namespace"];
-        let values = [&format!("--set=memberImage={member}"), "--wait", "--timeout=3m"];
+        let values = [&format!("--set=registry.mirror=ghcr.io,memberImage={member}"), "--wait", "--timeout=3m"];
         kubernetes.helm(&[&install[..], &values].concat()).await?.success()?;
         Ok(OperatorEnv {
             operator: OperatorMode::Pods,
@@ -132,7 +132,7 @@ impl OperatorEnv {
     pub fn replica(&self, name: &str, port: u16) -> Result<Process, Error> {
         let mut command = self.kubernetes.command(&binaries::operator()?);
         command.args(["run", "--image", &self.image.name(), "--lease-namespace", "default", "--identity", name]);
-        command.arg(format!("--listen-address=127.0.0.1:{port}"));
+        command.args(["--worker-image", &Image::Operator.name()]).arg(format!("--listen-address=127.0.0.1:{port}"));
         Process::start(name, command, &self.kubernetes.dir().join(format!("logs/{name}.log")))
     }
 

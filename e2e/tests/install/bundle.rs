@@ -16,8 +16,10 @@ async fn olm_bundle_matches_helm_chart_and_contains_all_crds() {
     }
     let helm = Ctl::new(binaries::tool("helm").unwrap()).argument("template").argument("--kube-version=1.36");
     let chart = release_artifact("quorate-operator-", ".tgz").unwrap().display().to_string();
-    let manifest = helm.run(&["quorate-operator", &chart]).await.unwrap().success().unwrap();
+    let registry = "--set=registry.mirror=registry.invalid";
+    let manifest = helm.run(&["quorate-operator", &chart, registry]).await.unwrap().success().unwrap();
     let csv = read("manifests/quorate-operator.clusterserviceversion.yaml");
+    assert!(!csv.contains("ghcr.io"), "{csv}");
     let is_setting = |line: &&str| line.starts_with("- --") || line.starts_with("image: ");
     let lines: Vec<&str> = manifest.lines().map(str::trim).filter(is_setting).collect();
     assert!(lines.len() > 5, "{lines:?}");

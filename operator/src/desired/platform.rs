@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, Pod, PodSecurityC
 use super::backup::worker;
 use super::pod::{restricted, variable};
 
-/// Registry of the default images.
-const DEFAULT_REGISTRY: &str = "ghcr.io/";
+/// Prefix of the images' names in a release's archives. Nothing is published there, and someone else may own it.
+const ARCHIVE_PREFIX: &str = "ghcr.io/quorate/";
 /// Hosts that always bypass the proxy: in-cluster Services and cloud metadata endpoints.
 const DEFAULT_NO_PROXY: &str = ".svc,.cluster.local,169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
 
@@ -81,7 +81,8 @@ impl HasPod for Deployment {
 }
 
 impl Platform {
-    /// Applies these settings to a pod, without overriding the user's.
+    /// Applies these settings to a pod, without overriding the user's. An image that has its name from a release's
+    /// archive is never pulled.
     pub fn apply<T: HasPod>(&self, mut object: T) -> T {
         let Some(spec) = object.pod() else { return object };
         let own = restricted();
@@ -93,8 +94,13 @@ impl Platform {
             let names = self.pull_secrets.iter().cloned();
             spec.image_pull_secrets = Some(names.map(|name| LocalObjectReference { name }).collect());
         }
-        let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
-        for container in containers.filter(|container| container.name == worker::CONTAINER && !self.proxy.is_empty()) {
+        for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+            if container.image.as_ref().is_some_and(|image| image.starts_with(ARCHIVE_PREFIX)) {
+                container.image_pull_policy = Some("Never".to_owned());
+            }
+            if container.name != worker::CONTAINER || self.proxy.is_empty() {
+                continue;
+            }
             let given = container.env.get_or_insert_default();
             let is_missing = |own: &&EnvVar| given.iter().all(|given| given.name != own.name);
             let missing: Vec<EnvVar> = self.proxy.iter().filter(is_missing).cloned().collect();
@@ -104,12 +110,12 @@ impl Platform {
     }
 }
 
-/// Rewrites an image from the default registry to the registry mirror.
-pub fn mirrored(image: String, mirror: Option<&str>) -> String {
-    match (mirror, image.strip_prefix(DEFAULT_REGISTRY)) {
-        (Some(mirror), Some(rest)) => format!("{mirror}/{rest}"),
-        _ => image,
-    }
+/// Returns the `given` image, or else this release of `name` in `registry`, or `None` if both are missing. `registry`
+/// also replaces the host `ghcr.io` of a given image.
+pub fn default_image(given: Option<String>, name: &str, registry: Option<&str>) -> Option<String> {
+    let Some(registry) = registry.filter(|registry| !registry.is_empty()) else { return given };
+    let image = given.unwrap_or_else(|| format!("{ARCHIVE_PREFIX}{name}:v{}", env!("CARGO_PKG_VERSION")));
+    Some(image.strip_prefix("ghcr.io/").map(|path| format!("{registry}/{path}")).unwrap_or(image))
 }
 
 #[cfg(test)]
@@ -156,13 +162,30 @@ mod tests {
     }
 
     #[test]
-    fn registry_mirror_applies_only_to_images_from_default_registry() {
+    fn registry_applies_only_to_images_from_ghcr() {
         for (image, found) in [
             ("ghcr.io/quorate/quorate:v1", "r.test:5000/copies/quorate/quorate:v1"),
             ("quay.io/coreos/etcd:v3.6.1", "quay.io/coreos/etcd:v3.6.1"),
         ] {
-            assert_eq!(mirrored(image.to_owned(), Some("r.test:5000/copies")), found);
-            assert_eq!(mirrored(image.to_owned(), None), image);
+            assert_eq!(default_image(Some(image.to_owned()), "", Some("r.test:5000/copies")).unwrap(), found);
+            assert_eq!(default_image(Some(image.to_owned()), "", None).unwrap(), image);
         }
+    }
+
+    #[test]
+    fn default_image_needs_registry() {
+        assert!(default_image(None, "quorate", Some("r.test")).unwrap().starts_with("r.test/quorate/quorate:v"));
+        assert_eq!(default_image(None, "quorate", None), None);
+        assert_eq!(default_image(None, "quorate", Some("")), None);
+    }
+
+    #[test]
+    fn image_with_name_from_archive_is_never_pulled() {
+        let container = |image: &str| json!({"name": "a", "image": image, "imagePullPolicy": "Always"});
+        let pod = json!({"spec": {"containers": [container("ghcr.io/team/quorate:v1")],
+            "initContainers": [container("ghcr.io/quorate/quorate:v1")]}});
+        let spec = json!(Platform::default().apply(serde_json::from_value::<Pod>(pod).unwrap()).spec);
+        assert_eq!(spec["containers"][0]["imagePullPolicy"], "Always");
+        assert_eq!(spec["initContainers"][0]["imagePullPolicy"], "Never");
     }
 }

@@ -67,6 +67,8 @@ pub(super) fn pack(paths: &Paths, release: &Release, parent: &Path, name: &str, 
         Compression::Fast => "--fast",
     };
     let mut tar = tar(paths, release, parent, file);
+    // The operator's chart links to the CRDs, and Helm doesn't follow links in an archive.
+    tar.args(["--dereference", "--hard-dereference"]);
     tar.arg(format!("--use-compress-program=gzip --no-name {level}")).arg(name);
     run::run(tar)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::image::Image;
+use super::image::{Image, REGISTRY};
 use super::{Release, archive};
 use crate::files;
 use crate::paths::Paths;
@@ -14,6 +14,8 @@ use crate::run::{self, Failure};
 
 /// Name of the package in catalogues.
 const PACKAGE: &str = "quorate-operator";
+/// The registry of the bundle's images, which the user replaces. The name is reserved, so nothing can be pulled from it.
+const PLACEHOLDER_REGISTRY: &str = "registry.invalid";
 /// Kinds that OLM creates from the ClusterServiceVersion.
 const CREATED_BY_OLM: [&str; 6] =
     ["Deployment", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding", "ServiceAccount"];
@@ -42,7 +44,7 @@ fn render(paths: &Paths) -> Result<Vec<Value>, Failure> {
     let options = ["--kube-version=1.36", "--api-versions=security.openshift.io/v1", "--set=crds.install=false"];
     let mut helm = run::command(paths, paths.tools().join("helm"), &["template", PACKAGE, "charts/quorate-operator"]);
     // OLM creates the aggregated roles itself, for each CRD of the bundle.
-    helm.args(options).arg("--set=rbac.aggregate=false");
+    helm.args(options).arg(format!("--set=rbac.aggregate=false,registry.mirror={PLACEHOLDER_REGISTRY}"));
     parse(&run::output(helm)?)
 }
 
@@ -84,8 +86,10 @@ fn service_version(paths: &Paths, release: &Release, chart: &[Value], crds: &[Va
     let created = format!("--date=@{}", release.time);
     let created = run::output(run::command(paths, "date", &["--utc", &created, "+%Y-%m-%dT%H:%M:%SZ"]))?;
     let icon = run::output(run::command(paths, "base64", &["--wrap=0", "tools/console/src/assets/icon.svg"]))?;
-    let images = [Image::server(release), Image::operator(release)]
-        .map(|image| json!({"name": image.target, "image": image.names.first()}));
+    let images = [Image::server(release), Image::operator(release)].map(|image| {
+        let name = image.names.first().map(|name| name.replacen(REGISTRY, PLACEHOLDER_REGISTRY, 1));
+        json!({"name": image.target, "image": name})
+    });
 
     version["metadata"]["name"] = json!(format!("{PACKAGE}.v{}", release.version));
     let annotations = &mut version["metadata"]["annotations"];

@@ -15,8 +15,8 @@ use crate::run::{self, Failure};
 /// Annotation by which containerd and Docker name an image that they import.
 const NAME: &str = "io.containerd.image.name";
 const REFERENCE: &str = "org.opencontainers.image.ref.name";
-/// The registry in the default image names.
-const REGISTRY: &str = "ghcr.io";
+/// The host in the images' names within the archives. The charts and the operator never pull these names.
+pub(super) const REGISTRY: &str = "ghcr.io";
 
 /// A target of the Dockerfile, with the names of its image.
 pub(super) struct Image {

@@ -238,6 +238,9 @@ mod tests {
     git init --quiet
     git -c user.name=a -c user.email=a@example.com commit --quiet --allow-empty --message=a
     git tag "$TAG"
+    for chart in etcd quorate-operator; do
+      tar --create --gzip --file bin/release/$chart-1.2.3.tgz --directory "$CHARTS" $chart/values.yaml
+    done
     cd bin/release
     tar --create --file quorate-images-v1.2.3.tar index.json
     rm index.json
@@ -248,17 +251,17 @@ mod tests {
     fn publish(dir: &Path, tag: &str, corrupt_file: Option<&str>) -> (bool, String) {
         let notes = dir.join("notes");
         for binary in ["skopeo", "helm", "gh"] {
-            let text = format!("#!/bin/sh\necho {binary} \"$@\" >>'{}'\n", notes.display());
+            // For a chart, also records the lines of its values that name the registry.
+            let values = r#"$([ "$1" != push ] || tar -xOf "$2" | grep '"registry.test')"#;
+            let text = format!("#!/bin/sh\necho {binary} \"$@\" {values} >>'{}'\n", notes.display());
             files::write(&dir.join("binaries").join(binary), text).unwrap();
         }
-        for (name, text) in
-            [("index.json", INDEX), ("quorate-operator-1.2.3.tgz", "chart"), ("release-notes.md", "new")]
-        {
+        for (name, text) in [("index.json", INDEX), ("release-notes.md", "new")] {
             files::write(&dir.join("bin/release").join(name), text).unwrap();
         }
         let run = |command: &mut Command| command.current_dir(dir).env("TAG", tag).status().unwrap().success();
         let paths = Paths::find().unwrap();
-        assert!(run(&mut run::command(&paths, "sh", &["-c", PREPARE])));
+        assert!(run(run::command(&paths, "sh", &["-c", PREPARE]).env("CHARTS", paths.checkout.join("charts"))));
         if let Some(file) = corrupt_file {
             files::write(&dir.join("bin/release").join(file), "other").unwrap();
         }
@@ -277,11 +280,14 @@ mod tests {
         let calls: Vec<&str> = calls.lines().collect();
         assert!(
             calls[0].starts_with("skopeo copy --all ")
-                && calls[0].ends_with(" docker://registry.test/q/quorate:v1.2.3")
+                && calls[0].ends_with(" docker://registry.test/q/quorate/quorate:v1.2.3")
         );
-        assert_eq!(calls[1], "helm push bin/release/quorate-operator-1.2.3.tgz oci://registry.test/q/charts");
-        assert!(calls[2].starts_with("gh release create v1.2.3 ") && calls[2].contains(" bin/release/SHA256SUMS"));
-        assert_eq!(calls.len(), 3, "{calls:?}");
+        for (call, key) in [(calls[1], "registry"), (calls[2], "mirror")] {
+            let end = format!(r#".tgz oci://registry.test/q/quorate/charts {key}: "registry.test/q""#);
+            assert!(call.starts_with("helm push ") && call.ends_with(&end), "{call}");
+        }
+        assert!(calls[3].starts_with("gh release create v1.2.3 ") && calls[3].contains(" bin/release/SHA256SUMS"));
+        assert_eq!(calls.len(), 4, "{calls:?}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use quorate_e2e::kubernetes::{Image, IpStack, Kubernetes};
 use serde_json::{Value, json};
 
+use crate::install::bitnami::assert_contains;
 use crate::install::quickstart;
 use crate::support::etcdctl::etcdctl;
 use crate::support::namespace::{resource, single_member_spec};
@@ -25,9 +26,15 @@ pub(super) fn helm(arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr) + &text(&output.stdout)) }
 }
 
+/// Renders a chart with a registry and these values.
 pub(super) fn template(name: &str, values: &[&str]) -> Result<String, String> {
     let chart = chart(name);
     let mut arguments = vec!["template", "release", &chart, "--kube-version", "1.36", "--namespace", "here"];
+    match name {
+        "quorate-operator" => arguments.push("--set=registry.mirror=registry.test"),
+        "etcd" => arguments.push("--set=image.registry=registry.test"),
+        _ => {}
+    }
     arguments.extend(values.iter().flat_map(|value| ["--set", value]));
     helm(&arguments)
 }
@@ -37,6 +44,27 @@ fn charts_pass_helm_lint() {
     for name in ["quorate-operator", "etcd-cluster", "etcd"] {
         helm(&["lint", "--strict", &chart(name)]).unwrap();
     }
+}
+
+#[test]
+fn charts_pull_only_from_registry_that_user_has_named() {
+    for (name, key) in [("quorate-operator", "registry.mirror"), ("etcd", "image.registry")] {
+        let unset = helm(&["template", "release", &chart(name), "--kube-version=1.36"]);
+        for refused in [unset, template(name, &[&format!("{key}=docker.io")])] {
+            assert_contains(&refused.unwrap_err(), &[&format!("{key}: ")]);
+        }
+        assert!(!template(name, &[]).unwrap().contains("ghcr.io"));
+        // The names in the archives, for nodes that have loaded them.
+        let local = template(name, &[&format!("{key}=ghcr.io,image.pullPolicy=Always")]).unwrap();
+        assert!(local.contains("imagePullPolicy: Never") && !local.contains("imagePullPolicy: Always"), "{local}");
+    }
+    let operator_only = "registry.mirror=,image.repository=r.test/op";
+    template("quorate-operator", &[operator_only]).unwrap_err();
+    template("quorate-operator", &[operator_only, "memberImage=r.test/server:v1"]).unwrap();
+    template("etcd", &["image.registry=,image.repository=team/quorate"]).unwrap_err();
+    template("etcd", &["image.registry=,image.repository=r.test/quorate"]).unwrap();
+    template("etcd", &["disasterRecovery.enabled=true,disasterRecovery.image.registry=docker.io"]).unwrap_err();
+    assert!(!template("quorate-operator", &["metrics.rules.enabled=true"]).unwrap().contains("runbook_url"));
 }
 
 /// Asserts that the rendered chart contains `effect` with this value, and that `default`, the chart rendered
@@ -62,7 +90,7 @@ fn operator_chart_renders_each_value() {
         ("proxy.http=http://p.test:3128", "- --http-proxy=http://p.test:3128"),
         ("proxy.exceptions=.s3.test", "- \"--no-proxy=.s3.test\""),
         ("image.repository=r.example/op", "image: r.example/op:v"),
-        ("image.tag=x", "image: ghcr.io/quorate/quorate-operator:x"),
+        ("image.tag=x", "image: registry.test/quorate/quorate-operator:x"),
         ("image.pullPolicy=Always", "imagePullPolicy: Always"),
         ("imagePullSecrets={pull}", "- name: pull"),
         ("memberImage=r.example/etcd:v3.7.3", "--image=r.example/etcd:v3.7.3"),
@@ -86,7 +114,6 @@ fn operator_chart_renders_each_value() {
         ("platformAssignsIds=true", "--platform-assigns-ids=true"),
         ("platformAssignsIds=false", "--platform-assigns-ids=false"),
         ("metrics.rules.enabled=true", "kind: PrometheusRule"),
-        ("metrics.rules.enabled=true", "runbook_url: https://github.com/"),
         (
             "metrics.rules.enabled=true,metrics.rules.runbooks=https://d.test",
             "runbook_url: https://d.test/docs/operator/",
@@ -122,12 +149,12 @@ fn operator_chart_omits_disabled_parts() {
     }
     // The chart detects OpenShift by its `security.openshift.io` API group.
     let chart = chart("quorate-operator");
-    let known = ["--kube-version", "1.36", "--api-versions", "security.openshift.io/v1"];
+    let known = ["--kube-version", "1.36", "--api-versions", "security.openshift.io/v1", "--set=registry.mirror=r.test"];
     let openshift = helm(&[&["template", "release", &chart][..], &known].concat()).unwrap();
     assert!(!openshift.contains("runAsUser: 65532"), "{openshift}");
     let digest = format!("sha256:{}", "0".repeat(64));
     let pinned = template("quorate-operator", &[&format!("image.digest={digest}")]).unwrap();
-    assert!(pinned.contains(&format!("image: ghcr.io/quorate/quorate-operator@{digest}")), "{pinned}");
+    assert!(pinned.contains(&format!("image: registry.test/quorate/quorate-operator@{digest}")), "{pinned}");
 }
 
 #[test]
@@ -398,7 +425,6 @@ async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     assert_eq!(env.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
 
     assert!(env.assert_no_rbac_errors().await.contains("Promote"));
-    notes_warn_about_unpublished_names(&env).await;
     let notes = env.helm(&["get", "notes", "quorate-operator", "--namespace=quorate-system"]).await;
     let example = notes.split_once("<<EOF\n").and_then(|(_, rest)| rest.split_once("  EOF")).unwrap().0;
     let checks = ["create", "--dry-run=server", "--filename=-"];
@@ -431,24 +457,6 @@ async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     assert!(refusal.code != 0 && refusal.stderr.contains("can't be renamed"), "{refusal:?}");
     // A namespace can be deleted with everything in it.
     env.kubectl(&["delete", "namespace", "red", "--timeout=120s"]).await;
-}
-
-/// Checks that the chart's install notes warn about default image names, which aren't published. This needs a
-/// Kubernetes cluster: `helm template` doesn't print NOTES.txt, and Helm 3 needs an API server for a dry run.
-async fn notes_warn_about_unpublished_names(site: &HelmEnv) {
-    let chart = chart("quorate-operator");
-    let subjects = ["operator and worker image", "member image", "runbook URL"];
-    for (values, expected) in [
-        ("metrics.rules.enabled=false", [true, true, false]),
-        ("registry.mirror=r.example", [false, false, false]),
-        ("image.repository=r.example/op", [false, true, false]),
-        ("memberImage=r.example/etcd:v3.7.3", [true, false, false]),
-    ] {
-        let output =
-            site.helm(&["install", "notes", &chart, "--dry-run", "--set=crds.install=false", "--set", values]).await;
-        let warnings = subjects.map(|subject| output.contains(&format!("WARNING: the {subject} ")));
-        assert_eq!(warnings, expected, "{values}: {output}");
-    }
 }
 
 async fn check_upgrade_updates_crd(env: &HelmEnv) {

@@ -27,7 +27,7 @@ fn backup_values(values: &str) -> String {
 fn cron_job_renders_each_value() {
     let default = template("etcd", &[ENABLED]).unwrap();
     for (value, effect) in [
-        ("image.tag=x", "ghcr.io/quorate/quorate-operator:x"),
+        ("image.tag=x", "registry.test/quorate/quorate-operator:x"),
         ("cronjob.schedule=@daily", "schedule: \"@daily\""),
         ("cronjob.timeZone=Etc/UTC", "timeZone: \"Etc/UTC\""),
         ("cronjob.snapshotHistoryLimit=4", "--keep-last=4"),
@@ -133,7 +133,7 @@ async fn check_upgrades_against_live_release(site: &Site<'_>) {
         assert_contains(&site.run(&format!("! {upgrade} {change} 2>&1")).await, &["would keep connecting to http://"]);
     }
     let notes = site.run(&format!("{upgrade} statefulset.replicaCount=5")).await;
-    assert_contains(&notes, &["statefulset.replicaCount: has no effect", "quorate-operator:v", "is not published"]);
+    assert_contains(&notes, &["statefulset.replicaCount: has no effect"]);
 }
 
 /// A user's directory, with the charts, `values.yaml` and a client certificate.
@@ -164,7 +164,7 @@ impl<'a> Site<'a> {
     }
 
     fn write_values(&self, store: &Value) {
-        let values = json!({"replicaCount": 2, "image": {"pullPolicy": "Never"}, "readinessProbe": {"periodSeconds": 1},
+        let values = json!({"replicaCount": 2, "image": {"registry": "ghcr.io"}, "readinessProbe": {"periodSeconds": 1},
             "networkPolicy": {"allowExternal": false},
             "auth": {"client": {"secureTransport": true, "existingSecret": "certs", "enableAuthentication": true}},
             "disasterRecovery": {"enabled": true, "cronjob": {"schedule": "0 0 29 2 *"}, "store": store}});
