@@ -44,7 +44,8 @@ recovery:
   # Any new name, such as the date. The pod acts on each name only once.
   id: ""
 
-# Scheduled backups, and the restore of one. docs/operate/etcd-chart.md has the steps. Nothing restores by itself.
+# Scheduled backups, and the restore of one. docs/operate/etcd-chart.md has the steps. Nothing restores by itself:
+# pods without data wait.
 disasterRecovery:
   enabled: false
   # quorate-backup is in the operator's image. Defaults to `image`, with -operator after the repository, and with the
@@ -104,6 +105,8 @@ disasterRecovery:
   encryption:
     # age public keys. Without them, backups aren't encrypted.
     recipients: []
+    # Takes backups without recipients although the store has encrypted ones. Otherwise they fail.
+    allowPlaintext: false
     # Secret with `identity`, an age private key. Only a restore needs it.
     identitySecret: ""
   # Applies with auth.client.secureTransport.
@@ -122,8 +125,7 @@ auth:
     create: true
     # If false, the chart refuses to run without authentication.
     allowNoneAuthentication: true
-    # Defaults to the password in the release's Secret, or to a random one. `helm template` and Argo CD can't read the
-    # Secret, so they need this or existingSecret. Otherwise each render changes root's password.
+    # In quotes. Without it, a Job generates a password once, and puts it into the Secret FULLNAME.
     rootPassword: ""
     existingSecret: ""
     # Defaults to etcd-root-password.
@@ -134,7 +136,7 @@ auth:
     type: jwt
     privateKey:
       filename: jwt-token.pem
-      # Without it, the chart generates an RSA key if auth.rbac.create is true.
+      # Without it, that Job also generates an RSA key if auth.rbac.create is true.
       existingSecret: ""
     signMethod: RS256
     ttl: 10m
@@ -158,6 +160,8 @@ auth:
     caFilename: ""
 
 logLevel: info
+# By default, members keep as much history as the quota and the volume hold. A retention also limits it by age or
+# revisions. A retention of 0 keeps all history, until the quota stops writes.
 autoCompactionMode: ""
 autoCompactionRetention: ""
 # Number of worker threads.
@@ -182,8 +186,7 @@ persistence:
   labels: {}
 persistentVolumeClaimRetentionPolicy:
   enabled: false
-  # replicaCount: 0 always retains the PVCs.
-  whenScaled: Retain
+  # Delete makes `helm uninstall` delete the data. A scale-down always keeps the PVCs.
   whenDeleted: Retain
 # Runs chown as root in an init container, for PVs that ignore fsGroup.
 volumePermissions:
@@ -255,7 +258,7 @@ metrics:
     additionalLabels: {}
     rules: []
 
-# The account gets one permission: to read the scale of this StatefulSet.
+# The account may read the StatefulSet's scale, its PVCs and pod 0, and annotate the ConfigMap FULLNAME-bootstrap.
 serviceAccount:
   create: true
   name: ""
@@ -313,7 +316,8 @@ pdb:
   # Overrides minAvailable.
   maxUnavailable: ""
 
-# The presets are soft, hard or "". `affinity` overrides them.
+# The presets are soft, hard or "". `affinity` overrides them. With soft anti-affinity, members share a node only if no
+# other one can take them. With hard, they wait for another node.
 podAffinityPreset: ""
 podAntiAffinityPreset: soft
 nodeAffinityPreset:

@@ -28,6 +28,9 @@ pub enum EtcdCommand {
     /// Forwards clients' gRPC calls to the members of a cluster
     #[command(subcommand)]
     GrpcProxy(GrpcProxyCommand),
+    /// Runs a Job of the Helm chart `etcd`
+    #[command(subcommand)]
+    StatefulsetJob(node::statefulset::Job),
 }
 
 impl EtcdCommand {
@@ -40,7 +43,7 @@ impl EtcdCommand {
 /// Parses the command line of a subcommand. Returns `None` if the first argument isn't a subcommand. The error has the
 /// text to print and the exit status, also for `--help`.
 pub fn read(arguments: &[String]) -> Option<Result<EtcdCommand, clap::Error>> {
-    const SUBCOMMANDS: [&str; 3] = ["discovery", "gateway", "grpc-proxy"];
+    const SUBCOMMANDS: [&str; 4] = ["discovery", "gateway", "grpc-proxy", "statefulset-job"];
     let (first, rest) = arguments.split_first()?;
     if !SUBCOMMANDS.contains(&first.as_str()) {
         return None;
@@ -62,6 +65,7 @@ pub fn run(command: EtcdCommand, stop: CancellationToken) -> LocalBoxFuture<'sta
             }
             EtcdCommand::Discovery(DiscoveryCommand::Serve(arguments)) => discover(arguments, stop).await?,
             EtcdCommand::GrpcProxy(GrpcProxyCommand::Start(arguments)) => grpc::start(*arguments, stop).await?,
+            EtcdCommand::StatefulsetJob(job) => job.run().await?,
         }
         Ok(())
     })

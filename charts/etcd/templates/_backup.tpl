@@ -1,24 +1,10 @@
-{{/* `disasterRecovery` as JSON, with all its maps. With --reuse-values, the defaults of values.yaml may be missing. */}}
-{{- define "etcd.backup.values" -}}
-{{- $values := deepCopy (.Values.disasterRecovery | default dict) -}}
-{{- range list "image" "cronjob" "pvc" "store" "encryption" "tls" "restore" -}}
-{{- $_ := set $values . (get $values . | default dict) -}}
-{{- end -}}
-{{- toJson $values -}}
-{{- end -}}
-
-{{/* Takes (list $ SUFFIX). A CronJob's name has at most 52 characters. A hash keeps shortened names apart. */}}
-{{- define "etcd.backup.name" -}}
-{{- $name := include "etcd.fullname" (first .) -}}
-{{- if gt (len $name) 40 -}}
-{{- $name = print (trunc 33 $name | trimAll "-.") "-" (sha256sum $name | trunc 6) -}}
-{{- end -}}
-{{ $name }}-{{ last . }}
-{{- end -}}
-
 {{- define "etcd.backup.claimName" -}}
 {{- $default := print (include "etcd.fullname" .) "-snapshotter" | trunc 63 | trimSuffix "-" -}}
-{{- tpl ((include "etcd.backup.values" . | fromJson).pvc.existingClaim | default $default) . -}}
+{{- tpl (.Values.disasterRecovery.pvc.existingClaim | default $default) . -}}
+{{- end -}}
+
+{{- define "etcd.backup.serviceAccountName" -}}
+{{- tpl (.Values.disasterRecovery.cronjob.serviceAccountName | default (include "etcd.serviceAccountName" .)) . -}}
 {{- end -}}
 
 {{/* Its own component keeps a backup object out of the members' Services, PDB and anti-affinity. */}}
@@ -40,7 +26,7 @@
 
 {{/* The variables with which quorate-backup connects to the members, as a map. */}}
 {{- define "etcd.backup.connection" -}}
-{{- $backup := include "etcd.backup.values" . | fromJson -}}
+{{- $backup := .Values.disasterRecovery -}}
 {{- /* A snapshot and its hash must come from one member, so the Service won't do. */ -}}
 {{- $urls := list -}}
 {{- range until (max 1 .Values.replicaCount | int) -}}
@@ -74,9 +60,9 @@ Prints the template of a pod that runs quorate-backup on the store. Takes a dict
 {{- define "etcd.backup.pod" -}}
 {{- $root := .root -}}
 {{- $values := $root.Values -}}
-{{- $backup := include "etcd.backup.values" $root | fromJson -}}
+{{- $backup := $values.disasterRecovery -}}
 {{- $job := $backup.cronjob -}}
-{{- $dir := $job.snapshotsDir | default "/snapshots" -}}
+{{- $dir := $job.snapshotsDir -}}
 {{- $secrets := .secrets | default dict -}}
 
 {{- /* A subdirectory, because Bitnami's chart has its snapshot files at the top. */ -}}
@@ -101,6 +87,10 @@ Prints the template of a pod that runs quorate-backup on the store. Takes a dict
 {{- $fields := pick $job "affinity" "nodeSelector" "priorityClassName" "tolerations" -}}
 {{- if .dataClaim -}}
 {{- $fields = include "etcd.scheduling" $root | fromYaml -}}
+{{- /* If the CronJob has another user, its group can read the backups. */ -}}
+{{- with list $job.podSecurityContext.fsGroup $job.podSecurityContext.runAsGroup $job.containerSecurityContext.runAsGroup | compact -}}
+{{- $_ := set $contexts.podSecurityContext "supplementalGroups" (concat . ($contexts.podSecurityContext.supplementalGroups | default list) | uniq) -}}
+{{- end -}}
 {{- else -}}
 {{- range $name, $context := $contexts -}}
 {{- range $key, $value := get $job $name | default dict -}}
@@ -113,7 +103,7 @@ metadata:
   annotations: {{- include "etcd.merge" (list $root $job.podAnnotations) | nindent 4 }}
 spec:
   restartPolicy: Never
-  serviceAccountName: {{ tpl ($job.serviceAccountName | default (include "etcd.serviceAccountName" $root)) $root | quote }}
+  serviceAccountName: {{ include "etcd.backup.serviceAccountName" $root | quote }}
   automountServiceAccountToken: false
   enableServiceLinks: false
   securityContext: {{- include "etcd.securityContext" (list $root $contexts.podSecurityContext) | nindent 4 }}
@@ -160,24 +150,49 @@ spec:
     {{- include "etcd.render" (list $root $job.extraVolumes) | nindent 4 }}
 {{- end -}}
 
-{{/* Takes (list $ PURPOSE POD). A Job's pod template is immutable, so its hash is in the Job's name. */}}
+{{/* Takes (list $ PURPOSE RETRIES POD). A Job's pod template is immutable, so its hash is in the Job's name. */}}
 {{- define "etcd.backup.job" -}}
-{{- $name := include "etcd.backup.name" (list (first .) (print (index . 1) "-" (last . | sha256sum | trunc 8))) -}}
+{{- $name := include "etcd.jobName" (list (first .) (print (index . 1) "-" (last . | sha256sum | trunc 8))) -}}
 apiVersion: batch/v1
 kind: Job
 metadata: {{- include "etcd.backup.metadata" (dict "root" (first .) "name" $name) | nindent 2 }}
 spec:
-  backoffLimit: 2
+  backoffLimit: {{ index . 2 }}
   template: {{- last . | nindent 4 }}
+{{- end -}}
+
+{{/* Identifies the store, so that the members don't rely on a listing of another one. */}}
+{{- define "etcd.backup.storeId" -}}
+{{- tpl (pick .Values.disasterRecovery "store" "pvc" | toYaml) . | sha256sum | trunc 16 | print "store-" -}}
+{{- end -}}
+
+{{/* The template of a pod that lists the backups, and records their number for the members. */}}
+{{- define "etcd.backup.listingPod" -}}
+{{- $pod := include "etcd.backup.pod" (dict "root" . "args" (list "list" "--allow-missing-store" "--report=/tmp/list.json")) | fromYaml -}}
+{{- $lister := first $pod.spec.containers -}}
+{{- $recorder := merge (include "etcd.imageFields" (list . .Values.image) | fromYaml) (pick $lister "resources" "securityContext" "terminationMessagePolicy") -}}
+{{- $_ := set $recorder "name" "record" -}}
+{{- $_ = set $recorder "command" (list "/usr/local/bin/etcd" "statefulset-job" "backups" (print "--namespace=" (include "etcd.namespace" .))
+  (print "--config-map=" (include "etcd.bootstrapName" .)) (print "--store=" (include "etcd.backup.storeId" .)) "--report=/tmp/list.json") -}}
+{{- $_ = set $recorder "workingDir" "/tmp" -}}
+{{- $_ = set $recorder "volumeMounts" (list (dict "name" "empty-dir" "mountPath" "/tmp")) -}}
+{{- $_ = set $pod.spec "initContainers" (list $lister) -}}
+{{- $_ = set $pod.spec "containers" (list $recorder) -}}
+{{- $_ = set $pod.spec "automountServiceAccountToken" true -}}
+{{- $_ = set $pod.spec "restartPolicy" "OnFailure" -}}
+{{- toYaml $pod -}}
 {{- end -}}
 
 {{/* Prints one line for each backup value that the chart can't honour. */}}
 {{- define "etcd.backup.refusals" -}}
 {{- $values := .Values -}}
-{{- with include "etcd.backup.values" . | fromJson }}
+{{- with .Values.disasterRecovery }}
 {{- if .enabled }}
 {{- if and $values.auth.client.secureTransport $values.auth.client.useAutoTLS }}
 disasterRecovery.enabled: backups can't verify the certificates of auth.client.useAutoTLS. Use auth.client.existingSecret
+{{- end }}
+{{- if and .encryption.allowPlaintext .encryption.recipients }}
+disasterRecovery.encryption.allowPlaintext: contradicts disasterRecovery.encryption.recipients
 {{- end }}
 {{- if .cronjob.command }}
 disasterRecovery.cronjob.command: not supported; the image has no shell and no scripts
@@ -185,7 +200,7 @@ disasterRecovery.cronjob.command: not supported; the image has no shell and no s
 {{- if and (ne (.cronjob.resourcesPreset | default "none") "none") (not .cronjob.resources) }}
 disasterRecovery.cronjob.resourcesPreset: not supported; set disasterRecovery.cronjob.resources
 {{- end }}
-{{- if not (regexMatch "^[1-9][0-9]*$" (include "etcd.string" (dig "snapshotHistoryLimit" 1 .cronjob))) }}
+{{- if not (regexMatch "^[1-9][0-9]*$" (include "etcd.string" .cronjob.snapshotHistoryLimit)) }}
 disasterRecovery.cronjob.snapshotHistoryLimit: must be a whole number, and at least 1
 {{- end }}
 {{- if not (regexMatch "^([0-9]+[smhdw])*$" (toString (.cronjob.keepFor | default ""))) }}
@@ -195,6 +210,11 @@ disasterRecovery.cronjob.keepFor: must be a time such as 7d or 1h30m
 {{- if or .enabled .restore.id }}
 {{- if or .image.registry .image.repository }}
 {{- include "etcd.refuseRegistry" (list $ "disasterRecovery.image" (include "etcd.backup.image" $ | fromJson)) }}
+{{- end }}
+{{- include "etcd.refuseNumber" (list "disasterRecovery.image.tag" .image.tag) }}
+{{- include "etcd.refuseNumber" (list "disasterRecovery.restore.id" .restore.id) }}
+{{- range $key, $value := .store.options }}
+{{- include "etcd.refuseNumber" (list (print "disasterRecovery.store.options." $key) $value) }}
 {{- end }}
 {{- if and .store.url (not (regexMatch "^(s3|gs|az)://." (tpl .store.url $))) }}
 disasterRecovery.store.url: must begin with s3://, gs:// or az://. Leave it empty to use a PVC

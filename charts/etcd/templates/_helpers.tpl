@@ -20,6 +20,25 @@ give Bitnami's result for the parent's other subcharts.
 {{- print (include "etcd.fullname" .) "-headless" | trunc 63 | trimSuffix "-" -}}
 {{- end -}}
 
+{{/* Takes (list $ SUFFIX). A CronJob's name has at most 52 characters. A hash keeps shortened names apart. */}}
+{{- define "etcd.jobName" -}}
+{{- $name := include "etcd.fullname" (first .) -}}
+{{- if gt (len $name) 40 -}}
+{{- $name = print (trunc 33 $name | trimAll "-.") "-" (sha256sum $name | trunc 6) -}}
+{{- end -}}
+{{ $name }}-{{ last . }}
+{{- end -}}
+
+{{/* The ConfigMap that keeps the pods from starting empty. Empty if the release keeps neither PVCs nor backups. */}}
+{{- define "etcd.bootstrapName" -}}
+{{- if or .Values.persistence.enabled .Values.disasterRecovery.enabled }}{{ include "etcd.fullname" . }}-bootstrap{{ end -}}
+{{- end -}}
+
+{{/* The names of the PVCs that members may have left, by ordinal and separated by spaces. */}}
+{{- define "etcd.memberClaims" -}}
+{{- range until (max 9 .Values.replicaCount | int) }}{{ if . }} {{ end }}data-{{ include "etcd.fullname" $ }}-{{ . }}{{ end -}}
+{{- end -}}
+
 {{- define "etcd.serviceAccountName" -}}
 {{- .Values.serviceAccount.name | default (ternary (include "etcd.fullname" .) "default" .Values.serviceAccount.create) -}}
 {{- end -}}
@@ -49,7 +68,7 @@ give Bitnami's result for the parent's other subcharts.
 {{- end -}}
 {{- end -}}
 
-{{/* The fields of `recovery` that are set, as strings. 0 counts as set. With --reuse-values, the map may be missing. */}}
+{{/* The fields of `recovery` that are set, as strings. 0 counts as set. */}}
 {{- define "etcd.recovery" -}}
 {{- range $key, $value := pick (.Values.recovery | default dict) "ordinal" "id" }}
 {{- if not (has $value (list "" nil)) }}
@@ -82,9 +101,18 @@ http{{ if .Values.auth.peer.secureTransport }}s{{ end }}
 {{- if has "statefulset" ((first .spec.template.spec.containers).command | default list) }}true{{ end -}}
 {{- end -}}
 
-{{/* A scalar as a string. Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
+{{/*
+A scalar as a string. Helm reads numbers as floats, and would print 1000000 as 1e+06. It has lost the text of 1.10, and
+the last digits of a long number.
+*/}}
 {{- define "etcd.string" -}}
-{{- if kindIs "float64" . }}{{ toJson . }}{{ else }}{{ . }}{{ end -}}
+{{- if not (kindIs "float64" .) -}}
+{{- . -}}
+{{- else if regexMatch "^-?[0-9]{1,15}$" (toJson .) -}}
+{{- toJson . -}}
+{{- else -}}
+{{- fail (printf "the values have the number %s where text is expected, and Helm may have changed it: put it in quotes" (toJson .)) -}}
+{{- end -}}
 {{- end -}}
 
 {{/* Takes (list $ VALUE). Prints the value as YAML, and expands its templates. Prints nothing if it is empty. */}}

@@ -37,13 +37,17 @@ imagePullPolicy: {{ hasPrefix "ghcr.io/quorate/" $name | ternary "Never" .pullPo
   {{- if eq . "hard" }}
   requiredDuringSchedulingIgnoredDuringExecution: [{{ $term }}]
   {{- else }}
-  preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, podAffinityTerm: {{ $term }} }]
+  preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ $term }} }]
   {{- end }}
 {{- end }}
 {{- end }}
 {{- $nodes := .Values.nodeAffinityPreset }}
 {{- with $nodes.type }}
-{{- $term = dict "matchExpressions" (list (dict "key" $nodes.key "operator" "In" "values" (toStrings $nodes.values))) | toJson }}
+{{- $values := list }}
+{{- range $nodes.values }}
+{{- $values = append $values (include "etcd.string" .) }}
+{{- end }}
+{{- $term = dict "matchExpressions" (list (dict "key" $nodes.key "operator" "In" "values" $values)) | toJson }}
 nodeAffinity:
   {{- if eq . "hard" }}
   requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{{ $term }}]}
@@ -77,8 +81,12 @@ ETCD_ADVERTISE_CLIENT_URLS: {{ include "etcd.podUrl" (list . "$(MY_POD_NAME)" "c
   {{- if .Values.service.enabled }},{{ include "etcd.serviceUrl" . }}{{ end }}
 ETCD_LOG_LEVEL: {{ ternary "debug" .Values.logLevel .Values.image.debug | toJson }}
 ETCD_AUTO_COMPACTION_MODE: {{ toJson .Values.autoCompactionMode }}
-ETCD_AUTO_COMPACTION_RETENTION: {{ toJson .Values.autoCompactionRetention }}
+{{- /* As a string, because 0 differs from no value. */}}
+{{- if not (kindIs "invalid" .Values.autoCompactionRetention) }}
+ETCD_AUTO_COMPACTION_RETENTION: {{ include "etcd.string" .Values.autoCompactionRetention | quote }}
+{{- end }}
 GOMAXPROCS: {{ toJson .Values.maxProcs }}
+QUORATE_CONFIG_MAP: {{ include "etcd.bootstrapName" . | quote }}
 {{- if include "etcd.token.secretName" . }}
 {{- with .Values.auth.token }}
 ETCD_AUTH_TOKEN: jwt,priv-key=/opt/bitnami/etcd/certs/token/{{ .privateKey.filename }},sign-method={{ .signMethod }},ttl={{ .ttl }}
@@ -139,6 +147,33 @@ etcd-{{ $side }}-certs: {dir: certs/{{ $side }}, secret: {{ tpl $tls.existingSec
   resources: {{- toYaml .Values.volumePermissions.resources | nindent 4 }}
   volumeMounts:
     - {name: data, mountPath: /bitnami/etcd}
+{{- end -}}
+
+{{/* Takes a dict with "root", "account", "labels" and "command". Prints the template of the pod that creates the Secrets. */}}
+{{- define "etcd.secretsPod" -}}
+{{- $root := .root -}}
+{{- /* A service mesh's sidecar would keep the Job from completing. */ -}}
+metadata:
+  labels: {{- include "etcd.merge" (list $root .labels (dict "sidecar.istio.io/inject" "false") $root.Values.commonLabels) | nindent 4 }}
+  annotations: {linkerd.io/inject: disabled}
+spec:
+  restartPolicy: OnFailure
+  serviceAccountName: {{ quote .account }}
+  enableServiceLinks: false
+  securityContext: {{- include "etcd.securityContext" (list $root $root.Values.podSecurityContext) | nindent 4 }}
+  {{- $fields := omit (include "etcd.scheduling" $root | fromYaml) "affinity" }}
+  {{- include "etcd.fields" (list $root (set $fields "imagePullSecrets" (include "etcd.pullSecrets" $root | fromJsonArray))) | trim | nindent 2 }}
+  containers:
+    - name: secrets
+      {{- include "etcd.imageFields" (list $root $root.Values.image) | nindent 6 }}
+      command: {{- toYaml .command | nindent 8 }}
+      workingDir: /
+      terminationMessagePolicy: FallbackToLogsOnError
+      securityContext: {{- include "etcd.securityContext" (list $root $root.Values.containerSecurityContext) | nindent 8 }}
+      {{- /* A ResourceQuota requires them. With the members' own, the waiting members could leave no room for this pod. */}}
+      resources:
+        requests: {cpu: 100m, memory: 64Mi}
+        limits: {cpu: 500m, memory: 128Mi}
 {{- end -}}
 
 {{- define "etcd.dataClaimSpec" -}}

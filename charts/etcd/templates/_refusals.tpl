@@ -6,11 +6,15 @@ charts keep their own settings under `etcd`.
 {{- $values := .Values -}}
 
 {{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs|coreos|etcd-development)/etcd$" $values.image.repository }}
-image.repository: {{ $values.image.repository }} isn't Quorate. Set image.registry to the registry with its images, image.repository=quorate/quorate and image.tag=v{{ .Chart.Version }}
+image.repository: {{ $values.image.repository }} isn't Quorate. Set image.registry to the registry with its images, image.repository=quorate/quorate and image.tag=""
 {{- else if regexMatch "-debian-[0-9]+-r[0-9]+$" (toString $values.image.tag) }}
-image.tag: {{ $values.image.tag }} is a tag of Bitnami. Set image.tag=v{{ .Chart.Version }}
+image.tag: {{ $values.image.tag }} is a tag of Bitnami. Set image.tag="", which selects this chart's release
 {{- end }}
 {{- include "etcd.refuseRegistry" (list . "image" $values.image) }}
+{{- include "etcd.refuseNumber" (list "image.tag" $values.image.tag) }}
+{{- if $values.volumePermissions.enabled }}
+{{- include "etcd.refuseNumber" (list "volumePermissions.image.tag" $values.volumePermissions.image.tag) }}
+{{- end }}
 {{- if not (regexMatch "^[0-9]+$" (toString $values.replicaCount)) }}
 replicaCount: must be a whole number
 {{- else if and (eq (int $values.replicaCount) 2) (not $values.persistence.enabled) }}
@@ -44,7 +48,7 @@ recovery.id: must be a new name for this recovery, with 1 to 63 letters, digits,
 extraEnvVars: {{ .name }} needs Bitnami's scripts or conflicts with the chart's settings; remove it
 {{- end }}
 {{- end }}
-{{- if not (has (toString $values.uniqueEnvVars) (list "auto" "true" "false" "<nil>")) }}
+{{- if not (has (toString $values.uniqueEnvVars) (list "auto" "true" "false")) }}
 uniqueEnvVars: must be auto, true or false
 {{- end }}
 {{- range list "customStartupProbe" "customLivenessProbe" "customReadinessProbe" "lifecycleHooks" }}
@@ -90,6 +94,13 @@ auth.rbac.enabled: set auth.rbac.create to the same value
 {{- if not (or .create .enabled .allowNoneAuthentication) }}
 auth.rbac.allowNoneAuthentication: false needs auth.rbac.create
 {{- end }}
+{{- /* --set keeps the digits of a number, but --reuse-values then reads it as a float. The Secret has the original. */}}
+{{- if and (or (kindIs "float64" .rootPassword) (kindIs "bool" .rootPassword)) (include "etcd.hasPassword" $) (not .existingSecret) }}
+{{- $live := lookup "v1" "Secret" (include "etcd.namespace" $) (include "etcd.fullname" $) | dig "data" "etcd-root-password" "" }}
+{{- if ne (b64dec $live) (toJson .rootPassword) }}
+auth.rbac.rootPassword: must be in quotes, or given with --set-string. YAML changes values such as 012345, 1.10 and no
+{{- end }}
+{{- end }}
 {{- if gt (len (toString .rootPassword)) 72 }}
 auth.rbac.rootPassword: must have at most 72 bytes
 {{- end }}
@@ -110,6 +121,13 @@ auth.{{ $side }}.secureTransport: needs existingSecret or useAutoTLS
 {{- if and $tls.enableAuthentication (not $hasFiles) }}
 auth.{{ $side }}.enableAuthentication: needs secureTransport with existingSecret, and without useAutoTLS
 {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Takes (list KEY VALUE). Prints a line if YAML has read a name as a number, which turns 0123 into 83. */}}
+{{- define "etcd.refuseNumber" -}}
+{{- if kindIs "float64" (last .) }}
+{{ first . }}: must be in quotes, or given with --set-string. YAML changes values such as 012345 and 1.10
 {{- end }}
 {{- end -}}
 
@@ -227,9 +245,12 @@ allowNoneAuthentication: has no effect; remove it, or set auth.rbac.create to tr
 {{- end }}
 {{- end -}}
 
-{{/* Like etcd.renamedValues, for values that affect neither the data nor the access to it. */}}
-{{- define "etcd.harmlessRenamedValues" -}}
+{{/* Prints one line for each value that has no effect, at no risk to the data or the access to it. */}}
+{{- define "etcd.ignoredValues" -}}
 {{- with .Values }}
+{{- if and .persistentVolumeClaimRetentionPolicy.enabled (eq (toString .persistentVolumeClaimRetentionPolicy.whenScaled) "Delete") }}
+persistentVolumeClaimRetentionPolicy.whenScaled: has no effect; a scale-down keeps the PVCs, because Delete would make `kubectl scale --replicas=0` delete all data
+{{- end }}
 {{- if and (hasKey .pdb "enabled") (ne (toString .pdb.enabled) (toString .pdb.create)) }}
 pdb.enabled: has no effect; use pdb.create
 {{- end }}

@@ -1,15 +1,22 @@
-{{- $backup := include "etcd.backup.values" . | fromJson }}
+{{- $backup := .Values.disasterRecovery }}
 {{- if $backup.enabled }}
 {{- $job := $backup.cronjob }}
-{{- $args := list "take" (print "--keep-last=" (dig "snapshotHistoryLimit" 1 $job | int)) }}
+{{- $args := list "take" (print "--keep-last=" (int $job.snapshotHistoryLimit)) }}
 {{- with $job.keepFor }}
 {{- $args = append $args (print "--keep-for=" .) }}
 {{- end }}
 {{- range $backup.encryption.recipients }}
 {{- $args = append $args (print "--recipient=" .) }}
 {{- end }}
+{{- if $backup.encryption.allowPlaintext }}
+{{- $args = append $args "--allow-plaintext" }}
+{{- end }}
 {{- if not $backup.store.url }}
 {{- $args = append $args "--create-store" }}
+{{- /* A restore runs as the members' user. */}}
+{{- if or (hasKey $job.containerSecurityContext "runAsUser") (hasKey $job.podSecurityContext "runAsUser") }}
+{{- $args = append $args "--group-readable" }}
+{{- end }}
 {{- end }}
 {{- $secrets := dict }}
 {{- if .Values.auth.client.secureTransport }}
@@ -18,24 +25,25 @@
 {{- $env := include "etcd.backup.connection" . | fromYaml }}
 apiVersion: batch/v1
 kind: CronJob
-metadata: {{- include "etcd.backup.metadata" (dict "root" . "name" (include "etcd.backup.name" (list . "snapshotter"))) | nindent 2 }}
+metadata: {{- include "etcd.backup.metadata" (dict "root" . "name" (include "etcd.jobName" (list . "snapshotter"))) | nindent 2 }}
 spec:
-  schedule: {{ $job.schedule | default "*/30 * * * *" | quote }}
+  schedule: {{ $job.schedule | quote }}
   {{- with $job.timeZone }}
   timeZone: {{ quote . }}
   {{- end }}
   suspend: {{ eq (int .Values.replicaCount) 0 }}
   concurrencyPolicy: Forbid
-  successfulJobsHistoryLimit: {{ dig "historyLimit" 1 $job | int }}
+  successfulJobsHistoryLimit: {{ int $job.historyLimit }}
   jobTemplate:
     metadata:
       labels: {{- include "etcd.backup.selector" . | nindent 8 }}
     spec:
       backoffLimit: 3
       {{- /* A Job that hangs would block all later ones. */}}
-      activeDeadlineSeconds: {{ $job.activeDeadlineSeconds | default 3600 | int }}
+      activeDeadlineSeconds: {{ int $job.activeDeadlineSeconds }}
       template: {{- include "etcd.backup.pod" (dict "root" . "args" $args "env" $env "secrets" $secrets "passwordFlag" "--password-file") | nindent 8 }}
-{{- if not (or $backup.store.url $backup.pvc.existingClaim) }}
+{{- $hasOwnClaim := not (or $backup.store.url $backup.pvc.existingClaim) }}
+{{- if $hasOwnClaim }}
 {{- $name := include "etcd.backup.claimName" . }}
 {{- /* The access modes and the class are immutable, and Bitnami's chart has other defaults. */}}
 {{- $live := (lookup "v1" "PersistentVolumeClaim" (include "etcd.namespace" .) $name).spec | default dict }}
@@ -44,10 +52,10 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {{- include "etcd.backup.metadata" (dict "root" . "name" $name "annotations" (include "etcd.keep" .)) | nindent 2 }}
 spec:
-  accessModes: {{ coalesce $live.accessModes $backup.pvc.accessModes (list "ReadWriteOnce") | toJson }}
+  accessModes: {{ $live.accessModes | default $backup.pvc.accessModes | toJson }}
   resources:
     requests:
-      storage: {{ $backup.pvc.size | default "2Gi" | quote }}
+      storage: {{ $backup.pvc.size | quote }}
   {{- if hasKey $live "storageClassName" }}
   storageClassName: {{ quote $live.storageClassName }}
   {{- else }}
@@ -55,8 +63,16 @@ spec:
   storageClassName: {{ eq . "-" | ternary "" . | quote }}
   {{- end }}
   {{- end }}
+{{- end }}
+{{- /* The members need the listing only to create a cluster. It is retried until the store responds. */}}
+{{- $record := lookup "v1" "ConfigMap" (include "etcd.namespace" .) (include "etcd.bootstrapName" .) }}
+{{- $set := lookup "apps/v1" "StatefulSet" (include "etcd.namespace" .) (include "etcd.fullname" .) }}
+{{- if not (or (dig "metadata" "annotations" "quorate.io/cluster-id" "" $record) (dig "status" "readyReplicas" 0 $set)) }}
 ---
+{{ include "etcd.backup.job" (list . "list" 1000000 (include "etcd.backup.listingPod" .)) }}
+{{- else if $hasOwnClaim }}
 {{- /* Many classes bind a PVC only for its first pod. Without this one, `helm --wait` would wait for the schedule. */}}
-{{ include "etcd.backup.job" (list . "bind" (include "etcd.backup.pod" (dict "root" . "args" (list "--version" "list")))) }}
+---
+{{ include "etcd.backup.job" (list . "bind" 2 (include "etcd.backup.pod" (dict "root" . "args" (list "--version" "list")))) }}
 {{- end }}
 {{- end }}

@@ -20,7 +20,7 @@ spec:
         - podSelector:
             matchLabels:
               {{ include "etcd.fullname" . }}-client: "true"
-        {{- if (.Values.disasterRecovery).enabled }}
+        {{- if .Values.disasterRecovery.enabled }}
         - podSelector: {matchLabels: {{ include "etcd.backup.selector" . | fromYaml | toJson }}}
         {{- end }}
         {{- with $policy.ingressNSMatchLabels }}

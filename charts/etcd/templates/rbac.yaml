@@ -16,6 +16,21 @@ rules:
     resources: [statefulsets/scale]
     resourceNames: [{{ include "etcd.fullname" . | quote }}]
     verbs: [get]
+  {{- with include "etcd.bootstrapName" . }}
+  {{- /* To find earlier data before pod 0 creates a cluster. */}}
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ quote . }}]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: {{ append (include "etcd.memberClaims" $ | splitList " ") (include "etcd.backup.claimName" $) | toJson }}
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: [{{ include "etcd.fullname" $ }}-0]
+    verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -25,6 +40,8 @@ roleRef:
   kind: Role
   name: {{ include "etcd.fullname" . | quote }}
 subjects:
+  {{- range list $account (ternary (include "etcd.backup.serviceAccountName" .) $account (not (empty .Values.disasterRecovery.enabled))) | uniq }}
   - kind: ServiceAccount
-    name: {{ quote $account }}
-    namespace: {{ include "etcd.namespace" . | quote }}
+    name: {{ quote . }}
+    namespace: {{ include "etcd.namespace" $ | quote }}
+  {{- end }}

@@ -1,5 +1,5 @@
 {{- /* Restores into pod 0's PVC, as a cluster of one. The other pods start empty, and join it. */}}
-{{- with (include "etcd.backup.values" . | fromJson).restore.id }}
+{{- with .Values.disasterRecovery.restore.id }}
 {{- $id := include "etcd.string" . }}
 {{- $pod := print (include "etcd.fullname" $) "-0" }}
 {{- $claim := print "data-" $pod }}
@@ -22,12 +22,13 @@
 {{- if ne $id "latest" }}
 {{- $args = append $args (print "--id=" $id) }}
 {{- end }}
-{{- $annotations := include "etcd.merge" (list $ (include "etcd.keep" $) $.Values.persistence.annotations) }}
+{{- /* If the restore fails, this annotation keeps pod 0 from starting empty. */}}
+{{- $annotations := include "etcd.merge" (list $ (dict "quorate.io/restore" $id) (include "etcd.keep" $) $.Values.persistence.annotations) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {{- include "etcd.metadata" (dict "root" $ "name" $claim "labels" $.Values.persistence.labels "annotations" $annotations) | nindent 2 }}
 spec: {{- include "etcd.dataClaimSpec" $ | nindent 2 }}
 ---
 {{- $template := include "etcd.backup.pod" (dict "root" $ "args" $args "dataClaim" $claim "passwordFlag" "--root-password-file") }}
-{{ include "etcd.backup.job" (list $ "restore" $template) }}
+{{ include "etcd.backup.job" (list $ "restore" 2 $template) }}
 {{- end }}

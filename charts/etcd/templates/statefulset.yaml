@@ -1,12 +1,7 @@
 {{- $name := include "etcd.fullname" . }}
 {{- $namespace := include "etcd.namespace" . }}
 {{- $live := lookup "apps/v1" "StatefulSet" $namespace $name }}
-{{- $refusals := print (include "etcd.refusals" .) (include "etcd.backup.refusals" .) }}
-{{- /* Earlier releases ignored the old names. A release that already runs with them only gets a warning in its notes. */}}
-{{- if not (and $live (include "etcd.runsQuorate" $live)) }}
-{{- $refusals = print $refusals (include "etcd.renamedValues" .) }}
-{{- end }}
-{{- with $refusals }}
+{{- with print (include "etcd.refusals" .) (include "etcd.backup.refusals" .) (include "etcd.renamedValues" .) }}
 {{- fail (print "the etcd chart can't honour these values (see docs/migrate/bitnami.md):" .) }}
 {{- end }}
 {{- $secrets := include "etcd.secretVolumes" . | fromYaml }}
@@ -17,22 +12,6 @@
 {{- include "etcd.refusePeerChange" (list $ .) }}
 {{- /* A selector is immutable, and Bitnami's has no component label before chart 9. */}}
 {{- $selector = toYaml .spec.selector.matchLabels }}
-{{- end }}
-
-{{- /* The signing key is generated in this file, so that the pods restart when it changes. */}}
-{{- $checksums := dict }}
-{{- $tokenSecret := include "etcd.token.secretName" . }}
-{{- if and $tokenSecret (not .Values.auth.token.privateKey.existingSecret) }}
-{{- $file := .Values.auth.token.privateKey.filename }}
-{{- $key := or (lookup "v1" "Secret" $namespace $tokenSecret | dig "data" $file "") (genPrivateKey "rsa" | b64enc) }}
-{{- $checksums = dict "checksum/token-secret" (sha256sum $key) }}
-apiVersion: v1
-kind: Secret
-metadata: {{- include "etcd.metadata" (dict "root" . "name" $tokenSecret) | nindent 2 }}
-type: Opaque
-data:
-  {{ quote $file }}: {{ $key }}
----
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -48,7 +27,7 @@ spec:
     metadata:
       labels: {{- include "etcd.merge" (list . (include "etcd.selector" .) .Values.podLabels .Values.commonLabels) | nindent 8 }}
       {{- $scrape := and .Values.metrics.enabled .Values.metrics.podAnnotations }}
-      annotations: {{- include "etcd.merge" (list . $checksums .Values.podAnnotations $scrape) | nindent 8 }}
+      annotations: {{- include "etcd.merge" (list . .Values.podAnnotations $scrape) | nindent 8 }}
     spec:
       serviceAccountName: {{ include "etcd.serviceAccountName" . | quote }}
       automountServiceAccountToken: {{ .Values.automountServiceAccountToken }}
@@ -132,11 +111,8 @@ spec:
         {{- include "etcd.render" (list . .Values.extraVolumes) | nindent 8 }}
   {{- if .Values.persistence.enabled }}
   {{- if .Values.persistentVolumeClaimRetentionPolicy.enabled }}
-  {{- $policy := omit .Values.persistentVolumeClaimRetentionPolicy "enabled" }}
-  {{- /* No replicas means a stop, and all PVCs still belong to members. */}}
-  {{- if not (int .Values.replicaCount) }}
-  {{- $_ := set $policy "whenScaled" "Retain" }}
-  {{- end }}
+  {{- /* Kubernetes would also delete the PVCs of members that were only stopped, or that the leader couldn't remove. */}}
+  {{- $policy := set (omit .Values.persistentVolumeClaimRetentionPolicy "enabled") "whenScaled" "Retain" }}
   persistentVolumeClaimRetentionPolicy: {{- toYaml $policy | nindent 4 }}
   {{- end }}
   {{- /* Immutable, so the same values must give the same fields as in Bitnami's chart. */}}

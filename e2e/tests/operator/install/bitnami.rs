@@ -150,7 +150,7 @@ async fn secrets_tls_and_metrics_values_are_rendered() {
         "kind: PodMonitor",
     ];
     assert_contains(&rendered, &effects);
-    assert!(!rendered.contains("kind: Secret"), "{rendered}");
+    assert!(!rendered.contains("kind: Secret") && !rendered.contains("kind: Job"), "{rendered}");
 }
 
 #[tokio::test]
@@ -169,6 +169,7 @@ async fn recovery_needs_existing_pod_and_id() {
 async fn unsupported_values_are_refused_by_name() {
     let refused = [
         "image.repository=bitnamilegacy/etcd",
+        "auth.rbac.rootPassword=true",
         "replicaCount=three",
         "uniqueEnvVars=yes",
         "startFromSnapshot.enabled=true",
@@ -236,7 +237,7 @@ async fn subchart_takes_over_bitnami_volume_scales_and_survives_volume_loss() {
 }
 
 #[tokio::test]
-async fn secret_opens_data_after_reinstall_recovery_new_value_and_render() {
+async fn password_and_data_outlast_reinstall_and_render_and_lost_volume_needs_consent() {
     let kubernetes = Kubernetes::builder().image(Image::Server).start().await.unwrap();
     let kubectl =
         async |line: &str| kubernetes.kubectl(&line.split(' ').collect::<Vec<_>>()).await.unwrap().success().unwrap();
@@ -251,6 +252,8 @@ async fn secret_opens_data_after_reinstall_recovery_new_value_and_render() {
     helm("install", "etcd.replicaCount=2").await;
     wait_for_ready_pods(&kubernetes, 2).await;
     let first = password().await;
+    let signing_key = async || kubectl("get secret app-etcd-jwt-token -o jsonpath={.data}").await;
+    let first_key = signing_key().await;
     as_root(&kubernetes, &first, &["put", "key", "value"]).await;
 
     kubernetes.helm(&["uninstall", "app"]).await.unwrap().success().unwrap();
@@ -265,9 +268,32 @@ async fn secret_opens_data_after_reinstall_recovery_new_value_and_render() {
     kubectl("annotate pod app-etcd-0 refresh=now").await;
     assert_eq!(as_root(&kubernetes, "second", &["get", "key"]).await, "key\nvalue\n");
 
+    // Argo CD applies a render that can't read the Secrets, and so runs the Job again.
+    let revision = async || kubectl("get statefulset app-etcd -o jsonpath={.metadata.generation}").await;
+    let before = revision().await;
     kubernetes.apply(&helm("template", recovery).await).await.unwrap();
-    assert_ne!(password().await, "second");
+    kubectl("wait job --all --for=condition=complete --timeout=120s").await;
+    assert_eq!((password().await.as_str(), signing_key().await, revision().await), ("second", first_key, before));
     assert_eq!(read_key().await, "key\nvalue\n");
+
+    kubectl("delete pvc/data-app-etcd-0 pod/app-etcd-0").await;
+    wait_for_log(&kubernetes, "app-etcd-0", "this release has run the cluster").await;
+    kubernetes.helm(&["uninstall", "app"]).await.unwrap().success().unwrap();
+    wait_for_ready_pods(&kubernetes, 0).await;
+    helm("install", "etcd.replicaCount=1").await;
+    let line = wait_for_log(&kubernetes, "app-etcd-0", "the PVC data-app-etcd-1 may have data").await;
+    kubectl(line.split_once("`kubectl ").unwrap().1.split('`').next().unwrap()).await;
+    assert_eq!(read_key().await, "");
+}
+
+/// Waits until a pod has logged `text`, and returns that line.
+pub(super) async fn wait_for_log(kubernetes: &Kubernetes, pod: &str, text: &str) -> String {
+    let attempt = async || {
+        let log = kubernetes.kubectl(&["logs", pod, "--tail=20"]).await?.stdout;
+        let line = log.lines().find(|line| line.contains(text)).map(str::to_owned);
+        Ok(line.map_or(Check::Pending(log), Check::Ready))
+    };
+    wait::slowly_until(text, TIMEOUT, attempt).await.unwrap()
 }
 
 /// Has etcd 3.5 write a key and a root password to `data_dir`, and gives the files to Bitnami's user.
@@ -305,7 +331,8 @@ async fn wait_for_ready_pods(kubernetes: &Kubernetes, count: usize) {
     let is_ready = |pod: &Value| is_true(pod, "Ready") && pod["metadata"]["deletionTimestamp"].is_null();
     let are_ready =
         |pods: &Value| pods["items"].as_array().is_some_and(|pods| pods.len() == count && pods.iter().all(is_ready));
-    kubernetes.api().until("Ready pods", TIMEOUT, "/api/v1/namespaces/default/pods", are_ready).await.unwrap();
+    let members = "/api/v1/namespaces/default/pods?labelSelector=app.kubernetes.io%2Fcomponent%3Detcd";
+    kubernetes.api().until("Ready pods", TIMEOUT, members, are_ready).await.unwrap();
 }
 
 /// Runs etcdctl against the Service until it succeeds, because the endpoints lag behind the pods.

@@ -9,7 +9,7 @@ use quorate_e2e::kubernetes::{Image, Kubernetes, bucket};
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
-use super::bitnami::assert_contains;
+use super::bitnami::{assert_contains, wait_for_log};
 use super::chart::template;
 use super::etcd_values::object;
 use super::quickstart;
@@ -43,6 +43,8 @@ fn cron_job_renders_each_value() {
         ("store.options.aws_allow_http=true", "--store-option=aws_allow_http=true"),
         ("store.caSecret=ca", "--store-ca-file="),
         ("encryption.recipients[0]=age1x", "--recipient=age1x"),
+        ("encryption.allowPlaintext=true", "--allow-plaintext"),
+        ("cronjob.containerSecurityContext.runAsUser=2000", "--group-readable"),
         ("encryption.identitySecret=key", "--identity-file="),
     ] {
         let rendered = template("etcd", &[ENABLED, "auth.token.enabled=false", &backup_values(value)]).unwrap();
@@ -53,9 +55,8 @@ fn cron_job_renders_each_value() {
 
 #[test]
 fn backups_leave_members_unchanged() {
-    let fixed = "auth.rbac.existingSecret=a,auth.token.privateKey.existingSecret=b";
-    let (without, with) = (template("etcd", &[fixed]).unwrap(), template("etcd", &[fixed, ENABLED]).unwrap());
-    assert!(!without.contains("snapshotter"), "{without}");
+    let (without, with) = (template("etcd", &[]).unwrap(), template("etcd", &[ENABLED]).unwrap());
+    assert!(!without.contains("kind: CronJob"), "{without}");
     assert_eq!(object(&without, "StatefulSet").trim(), object(&with, "StatefulSet").trim());
     // The members' Services select by this label.
     assert!(!object(&with, "CronJob").contains("component: etcd"), "{with}");
@@ -118,6 +119,9 @@ async fn documented_restore_returns_data_from_pvc_and_from_s3() {
         let early =
             "helm upgrade db charts/etcd -f values.yaml --set replicaCount=0,disasterRecovery.restore.id=latest";
         assert_contains(&site.run(&format!("! {early} 2>&1")).await, &["would bring the old cluster back"]);
+        if value == "pvc" {
+            check_failed_restore_leaves_pods_waiting(&site).await;
+        }
         site.run(&format!("BACKUP=latest\n{restore}")).await;
         site.run(start).await;
         assert_eq!(site.etcdctl("get key --print-value-only").await.trim(), value);
@@ -126,14 +130,25 @@ async fn documented_restore_returns_data_from_pvc_and_from_s3() {
     check_upgrades_against_live_release(&site).await;
 }
 
+/// The release is new, so only the store and the PVC show that there was a cluster.
+async fn check_failed_restore_leaves_pods_waiting(site: &Site<'_>) {
+    let upgrade =
+        async |values: &str| site.run(&format!("helm upgrade db charts/etcd -f values.yaml --set {values}")).await;
+    site.run("kubectl delete pvc --selector=app.kubernetes.io/component=etcd").await;
+    upgrade("replicaCount=0,disasterRecovery.restore.id=missing").await;
+    upgrade("replicaCount=1").await;
+    wait_for_log(site.kubernetes, "db-etcd-0", "the store has backups (1)").await;
+    upgrade("replicaCount=1,disasterRecovery.enabled=false").await;
+    wait_for_log(site.kubernetes, "db-etcd-0", "should have the backup missing").await;
+    upgrade("replicaCount=0").await;
+}
+
 /// These checks read the live StatefulSet, so `helm template` can't test them.
 async fn check_upgrades_against_live_release(site: &Site<'_>) {
     let upgrade = "helm upgrade db charts/etcd --values values.yaml --set";
     for change in ["auth.peer.secureTransport=true,auth.peer.useAutoTLS=true", "containerPorts.peer=2390"] {
         assert_contains(&site.run(&format!("! {upgrade} {change} 2>&1")).await, &["would keep connecting to http://"]);
     }
-    let notes = site.run(&format!("{upgrade} statefulset.replicaCount=5")).await;
-    assert_contains(&notes, &["statefulset.replicaCount: has no effect"]);
 }
 
 /// A user's directory, with the charts, `values.yaml` and a client certificate.

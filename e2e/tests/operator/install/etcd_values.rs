@@ -1,7 +1,7 @@
 //! Tests how the chart `etcd` renders values that Kubernetes or Bitnami's chart treats in a special way.
 
 use super::bitnami::assert_contains;
-use super::chart::template;
+use super::chart::{chart, helm, template};
 
 fn render(values: &[&str]) -> String {
     template("etcd", values).unwrap()
@@ -76,18 +76,50 @@ fn unique_variables_have_the_values_of_duplicate_ones() {
 }
 
 #[test]
-fn scale_to_zero_retains_pvcs() {
-    let policy =
-        "persistentVolumeClaimRetentionPolicy.enabled=true,persistentVolumeClaimRetentionPolicy.whenScaled=Delete";
-    assert_contains(&render(&[policy, "replicaCount=1"]), &["whenScaled: Delete"]);
-    assert_contains(&render(&[policy, "replicaCount=0"]), &["whenScaled: Retain"]);
+fn scale_down_never_deletes_pvcs() {
+    let policy = ["enabled=true", "whenScaled=Delete", "whenDeleted=Delete"];
+    let policy = policy.map(|value| format!("persistentVolumeClaimRetentionPolicy.{value}")).join(",");
+    assert_contains(&render(&[&policy]), &["whenScaled: Retain", "whenDeleted: Delete"]);
+}
+
+#[test]
+fn renders_are_identical_and_have_no_generated_secret() {
+    let values = ["disasterRecovery.enabled=true"];
+    let rendered = render(&values);
+    assert_eq!(rendered, render(&values));
+    assert!(!rendered.contains("kind: Secret"), "{rendered}");
+}
+
+#[test]
+fn values_that_yaml_may_have_changed_are_refused() {
+    let render_file = |text: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let values = format!("--values={}", file.path().display());
+        helm(&["template", "db", &chart("etcd"), "--kube-version=1.36", "--set=image.registry=r.test", &values])
+    };
+    for (values, scalar) in [
+        ("auth: {rbac: {rootPassword: @}}", "012345"),
+        ("auth: {rbac: {rootPassword: @}}", "no"),
+        ("image: {tag: @}", "1.10"),
+        ("disasterRecovery: {enabled: true, store: {options: {a: @}}}", "012345"),
+        ("{replicaCount: 0, disasterRecovery: {restore: {id: @}}}", "0101"),
+        ("podLabels: {version: @}", "1.10"),
+        ("extraEnvVars: [{name: A, value: @}]", "12345678901234567890"),
+    ] {
+        assert_contains(&render_file(&values.replace('@', scalar)).expect_err(values), &["in quotes"]);
+        render_file(&values.replace('@', &format!("'{scalar}'"))).unwrap();
+    }
+    // --set keeps the digits.
+    assert_contains(&render(&["auth.rbac.rootPassword=0"]), &["etcd-root-password: MA=="]);
+    assert_contains(&render(&["autoCompactionRetention=0"]), &[r#""ETCD_AUTO_COMPACTION_RETENTION","value":"0""#]);
 }
 
 #[test]
 fn metrics_leave_restricted_client_port_closed() {
     let metrics = "metrics.enabled=true,metrics.podMonitor.enabled=true,metrics.podMonitor.scheme=https";
     assert_contains(&render(&[metrics]), &["port: client\n", "scheme:", r#"prometheus.io/port: "2379""#]);
-    let rendered = render(&[metrics, "networkPolicy.allowExternal=false"]);
+    let rendered = render(&[metrics, "networkPolicy.allowExternal=false,auth.rbac.create=false"]);
     let policy = object(&rendered, "NetworkPolicy");
     assert_contains(policy, &["[{port: 2379}]\n      from:", "[{port: 9090}]"]);
     assert_eq!(policy.matches("2379").count(), 1, "{policy}");
@@ -98,7 +130,9 @@ fn metrics_leave_restricted_client_port_closed() {
 
 #[test]
 fn kept_secret_is_not_pruned_and_keeps_common_sync_options() {
-    let rendered = render(&[r"commonAnnotations.argocd\.argoproj\.io/sync-options=ServerSideApply=true"]);
+    let common = r"commonAnnotations.argocd\.argoproj\.io/sync-options=ServerSideApply=true";
+    assert_contains(object(&render(&[common]), "Job"), &["ServerSideApply=true,Prune=false", r#"sync-wave: "-1""#]);
+    let rendered = render(&[common, "auth.rbac.rootPassword=a"]);
     let annotations = ["sync-options: ServerSideApply=true,Prune=false", "kustomize.toolkit.fluxcd.io/prune: disabled"];
     assert_contains(object(&rendered, "Secret"), &annotations);
 }

@@ -117,35 +117,13 @@ async fn rolling_update_from_etcd_yields_mixed_cluster_that_admits_empty_pod() {
 }
 
 #[tokio::test]
-async fn force_new_cluster_on_all_pods_applies_once_and_only_to_last_volume() {
-    let mut set = StatefulSet::with_key(3, "before").await;
+async fn pod_ignores_force_new_cluster() {
+    let mut set = StatefulSet::with_key(2, "before").await;
     set.scale_down(0).await;
-    set.delete_volumes(1..3);
     set.member_flags = vec!["--force-new-cluster"];
-    set.scale_up(3).await;
-    let recovered = set.member_ids().await;
-
-    // Pod 1 misses a write. Then it returns first, and so does pod 0.
-    set.stop(1).await;
-    set.put(0, "later").await;
-    set.stop(2).await;
-    set.stop(0).await;
-    for ordinal in [1, 0] {
-        set.start(ordinal..ordinal + 1);
-        set.wait_for_log(ordinal, "restarting local member").await;
-        assert!(!set.pods[&ordinal].log().contains(FORCED), "pod {ordinal}");
-        set.stop(ordinal).await;
-    }
-
-    // The flag is new to these volumes, as it is to those of release cec0e9d6.
-    for ordinal in 0..3 {
-        std::fs::remove_file(set.dir.path().join(format!("{ordinal}/recovery"))).unwrap();
-    }
-    set.start(1..2);
-    set.wait_for_log(1, "waits until all other pods are empty").await;
-    set.scale_up(3).await;
-    set.assert_keys(&["before", "later"]).await;
-    assert_eq!(set.member_ids().await, recovered);
+    set.scale_up(2).await;
+    assert!(set.pods.values().all(|pod| pod.log().contains("ignoring --force-new") && !pod.log().contains(FORCED)));
+    assert_eq!(set.member_ids().await.len(), 2);
 }
 
 #[tokio::test]
@@ -354,7 +332,7 @@ async fn returning_pod_keeps_password_that_was_set_after_secret_changed() {
 async fn upgrade_keeps_password_that_differs_until_secret_changes() {
     let mut set = StatefulSet::with_key(1, "key").await;
     set.scale_down(0).await;
-    // Neither etcd nor release cec0e9d6 writes this file.
+    // etcd doesn't write this file.
     std::fs::remove_file(set.dir.path().join("0/member/password-file-hash")).unwrap();
     set.write_secret(0..2, "never applied");
     set.scale_up(2).await;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
+use super::kubernetes::Connection;
 use super::pattern::UrlPattern;
 
 /// Runs a member as a pod of a Kubernetes StatefulSet. The membership follows the replica count.
@@ -12,9 +13,8 @@ use super::pattern::UrlPattern;
 pub struct Arguments {
     /// Name of the StatefulSet
     pub(super) name: String,
-    /// Namespace of the StatefulSet
-    #[arg(long)]
-    pub(super) namespace: String,
+    #[command(flatten)]
+    pub(super) connection: Connection,
     /// Peer URL of each pod, with {ordinal} in place of the pod's ordinal
     #[arg(long, value_name = "URL")]
     pub(super) peer_url_pattern: UrlPattern,
@@ -27,12 +27,10 @@ pub struct Arguments {
     /// Any name for this recovery, such as the date. The pod acts on each name only once
     #[arg(long, value_name = "NAME", requires = "recovery_ordinal", value_parser = parse_recovery_id)]
     pub(super) recovery_id: Option<String>,
-    /// URL of the Kubernetes API server. By default, it comes from the pod's environment
-    #[arg(long, value_name = "URL")]
-    pub(super) api_server: Option<String>,
-    /// Directory with the service account's token and ca.crt
-    #[arg(long, value_name = "DIR", default_value = "/var/run/secrets/kubernetes.io/serviceaccount")]
-    pub(super) credentials_dir: PathBuf,
+    /// ConfigMap in which the members record that they have run. With it, pod 0 creates no empty cluster while earlier
+    /// data may exist
+    #[arg(long, env = "QUORATE_CONFIG_MAP", value_name = "NAME")]
+    pub(super) config_map: Option<String>,
     /// The member's flags, as listed by `etcd --help`. Its environment variables apply too
     #[arg(last = true)]
     pub member_flags: Vec<String>,

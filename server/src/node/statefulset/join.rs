@@ -1,6 +1,7 @@
 //! The start of a pod without data. It announces a random member ID at its peer URL, and waits until the leader has
 //! added that ID. No ID is ever used by two volumes, so a lost volume can't cause a forgotten vote.
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +40,7 @@ impl Pod {
             loop {
                 match self.try_identify(config, dial, process_id.nonce).await {
                     Ok(info) => return info,
-                    Err(reason) => warnings.log("this pod has no data, and waits to join its cluster", &reason),
+                    Err(reason) => warnings.log_change("this pod has no data, and waits to join its cluster", &reason),
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -50,7 +51,7 @@ impl Pod {
 
     /// The error is the reason to keep waiting.
     async fn try_identify(&self, config: &Config, dial: &Dialer, member_id: u64) -> Result<BootstrapInfo, String> {
-        let count = self.scale.get().await.map_err(|error| error_chain(&error))?.pods();
+        let count = self.scale().await.map_err(|error| error_chain(&error))?.pods();
         let others: Vec<_> = (0..count).filter(|at| *at != self.ordinal).map(|at| self.urls.url(at)).collect();
         let peers = PeerHttpClient::new(config, dial);
         let lists = peers.member_lists(&parse_urls(&others)).await;
@@ -64,6 +65,9 @@ impl Pod {
         }
         let (pods, removed) = (self.probe(count, dial, peers.timeout).await, removed_data(config));
         if plan::creates_cluster(self.ordinal, removed.exists(), &pods) {
+            if let Some(objection) = self.objection_to_empty_start(count).await.map_err(|error| error_chain(&error))? {
+                return Err(objection);
+            }
             // The cluster ID is random, so that a leftover volume of an earlier cluster can't pass as a member.
             let initial_members = Some(vec![(member_id, vec![self.urls.url(self.ordinal)])]);
             return Ok(BootstrapInfo {
@@ -120,7 +124,7 @@ pub fn quarantine_if_removed(config: &Config) -> io::Result<()> {
     }
     let target = removed_data(config);
     data_dir::remove_former(data_dir.disk(), data_dir.root())?;
-    fs::create_dir(&target)?;
+    fs::DirBuilder::new().mode(0o700).create(&target)?;
     fs::rename(data_dir.member(), target.join("member"))?;
     tracing::warn!(path = %target.display(), "moved aside the data of a removed member; this pod joins as a new one");
     Ok(())

@@ -5,22 +5,26 @@
 //! |---|---|
 //! | [`plan`] | the decisions: how an empty pod starts, and which membership changes are due |
 //! | [`command`], [`pattern`] | the flags, and the mapping between ordinals and peer URLs |
-//! | [`scale`] | reads the replica count from the Kubernetes API |
+//! | [`kubernetes`] | the client of the Kubernetes API, which has the replica count |
 //! | [`join`] | the start of a pod without data |
+//! | [`earlier_data`] | keeps empty pods from starting beside the PVCs or backups of an earlier cluster |
 //! | [`reconcile`] | the leader's loop, and the delayed shutdown of a pod that is scaled away |
 //! | [`force`], [`newest`] | recovery from quorum loss, by the pod with the newest data and once |
 //! | [`siblings`] | keeps a pod from serving while the StatefulSet has two clusters |
 //! | [`root`] | enables authentication, and applies changes of the root password |
+//! | [`job`] | the chart's Jobs, which generate its Secrets and report its backups |
 
 mod command;
+mod earlier_data;
 mod force;
+mod job;
 mod join;
+mod kubernetes;
 mod newest;
 mod pattern;
 mod plan;
 mod reconcile;
 mod root;
-mod scale;
 mod siblings;
 
 use std::path::PathBuf;
@@ -29,6 +33,8 @@ use std::time::Duration;
 
 pub use command::Arguments;
 use futures::future::{LocalBoxFuture, OptionFuture};
+pub use job::Job;
+use kubernetes::{Kubernetes, Scale};
 use pattern::UrlPattern;
 use quorate_api::client;
 use quorate_api::waiting::Waiting;
@@ -37,7 +43,6 @@ use quorate_consensus as consensus;
 use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
 use root::{PasswordFile, PasswordSync};
-use scale::ScaleClient;
 use siblings::Siblings;
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +63,7 @@ pub enum Error {
     #[error(transparent)]
     Password(#[from] root_password::Error),
     #[error(transparent)]
-    Scale(#[from] scale::Error),
+    Kubernetes(#[from] kubernetes::Error),
     #[error("cannot move aside the data of the removed member in {}", path.display())]
     Quarantine { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
@@ -84,7 +89,7 @@ pub fn run(
         if !config.force_new_cluster {
             join::quarantine_if_removed(&config)
                 .map_err(|source| Error::Quarantine { path: config.data_dir.clone(), source })?;
-        } else if pod.recovery.is_some() {
+        } else {
             let Some(refusal) = stop.run_until_cancelled(pod.compare_logs(&config, &metrics)).await else {
                 return Ok(ExitReason::Stopped);
             };
@@ -100,7 +105,9 @@ pub fn run(
 pub struct Pod {
     ordinal: usize,
     urls: UrlPattern,
-    scale: ScaleClient,
+    stateful_set: String,
+    kubernetes: Kubernetes,
+    config_map: Option<String>,
     root_password: Option<PasswordFile>,
     /// `--recovery-ordinal` and `--recovery-id`.
     recovery: Option<(usize, String)>,
@@ -111,11 +118,17 @@ impl Pod {
         let advertised = url::join(&config.advertise_peer_urls);
         Ok(Self {
             ordinal: arguments.peer_url_pattern.ordinal(&advertised).ok_or(Error::PeerUrl(advertised))?,
-            scale: ScaleClient::new(&arguments)?,
+            stateful_set: arguments.name,
+            kubernetes: Kubernetes::new(arguments.connection)?,
+            config_map: arguments.config_map,
             root_password: arguments.root_password_file.map(PasswordFile::new).transpose()?,
             recovery: arguments.recovery_ordinal.zip(arguments.recovery_id),
             urls: arguments.peer_url_pattern,
         })
+    }
+
+    async fn scale(&self) -> Result<Scale, kubernetes::Error> {
+        self.kubernetes.scale(&self.stateful_set).await
     }
 
     pub(super) fn peer_routes(&self, raft: consensus::Handle) -> axum::Router {
@@ -153,8 +166,9 @@ impl Pod {
         };
         Box::pin(async move {
             let password = OptionFuture::from(password.map(PasswordSync::run));
+            let record = self.record_cluster(member.raft().identity().cluster_id);
             tokio::select! {
-                (never, _) = futures::future::join(self.reconcile(member.raft(), dial), password) => match never {},
+                (never, ..) = futures::future::join3(self.reconcile(member.raft(), dial), password, record) => match never {},
                 reason = siblings.wait_for_other_cluster() => reason,
             }
         })

@@ -98,7 +98,7 @@ impl Pod {
     /// Returns each other pod that responds and has data.
     async fn last_entries(&self, config: &Config, dial: &Dialer) -> Vec<(usize, Option<LastEntry>)> {
         let (deadline, timeout) = (Instant::now() + TIMEOUT, Timing::from_config(config).fetch);
-        let Some(scale) = retry_until(deadline, async || self.scale.get().await.ok()).await else {
+        let Some(scale) = retry_until(deadline, async || self.scale().await.ok()).await else {
             tracing::warn!("recovering without comparing the pods' data: the Kubernetes API doesn't respond");
             return Vec::new();
         };

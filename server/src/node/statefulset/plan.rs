@@ -22,16 +22,8 @@ pub enum PodState {
 /// Pod 0 is the only candidate, and needs proof that no cluster exists. `was_removed` means that its volume has the
 /// data of a removed member, whose cluster lives on in other volumes.
 pub fn creates_cluster(ordinal: usize, was_removed: bool, pods: &[PodState]) -> bool {
-    ordinal == 0 && !was_removed && are_others_empty(ordinal, pods) == Some(true)
-}
-
-/// Returns whether all pods except `ordinal` are empty, or `None` if that is unknown.
-pub fn are_others_empty(ordinal: usize, pods: &[PodState]) -> Option<bool> {
-    let mut others = pods.get(..ordinal)?.iter().chain(pods.get(ordinal + 1..)?);
-    if others.clone().any(|pod| matches!(pod, PodState::HasData { .. })) {
-        return Some(false);
-    }
-    others.all(|pod| matches!(pod, PodState::Empty { .. })).then_some(true)
+    let is_empty = |pod: &PodState| matches!(pod, PodState::Empty { .. });
+    ordinal == 0 && !was_removed && pods.split_first().is_some_and(|(_, others)| others.iter().all(is_empty))
 }
 
 /// Returns whether `list` describes another cluster than the one of `members`. Clusters that were forced from the same
@@ -125,15 +117,6 @@ mod tests {
         assert!(!creates_cluster(0, false, &[empty, HasData { id: 2 }, empty]));
         assert!(!creates_cluster(0, true, &[empty]));
         assert!(!creates_cluster(0, false, &[]));
-    }
-
-    #[test]
-    fn unreachable_pod_leaves_open_whether_others_are_empty() {
-        let (empty, full) = (Empty { id: 1 }, HasData { id: 2 });
-        assert_eq!(are_others_empty(1, &[empty, full, empty]), Some(true));
-        assert_eq!(are_others_empty(1, &[Unreachable, full, full]), Some(false));
-        assert_eq!(are_others_empty(1, &[Unreachable, full, empty]), None);
-        assert_eq!(are_others_empty(1, &[empty]), None);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Makes the membership follow the StatefulSet. The leader changes it, and surplus pods wait for their removal.
 
 use std::convert::Infallible;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use quorate_consensus::{self as consensus, Change, Replacement};
@@ -10,7 +11,7 @@ use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
 
 use super::plan::{self, LeaderView};
-use super::{POLL_INTERVAL, Pod, scale};
+use super::{POLL_INTERVAL, Pod, kubernetes};
 
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a terminating pod retries an unavailable API server before it shuts down as a member.
@@ -35,7 +36,7 @@ impl Pod {
         raft: &consensus::Handle,
         dial: &Dialer,
     ) -> Result<(), Box<dyn std::error::Error>> {
-        let replicas = self.scale.get().await?.spec.replicas;
+        let replicas = self.scale().await?.spec.replicas;
         let pods = self.probe(replicas, dial, raft.timing().fetch).await;
         let members = raft.status().members;
         let view = LeaderView { own_ordinal: self.ordinal, urls: &self.urls, members: &members, pods: &pods };
@@ -62,12 +63,12 @@ impl Pod {
     pub(in crate::node) async fn wait_while_surplus(&self) {
         let (warnings, mut last_response) = (Warnings::default(), Instant::now());
         loop {
-            let reason = match self.scale.get().await {
+            let reason = match self.scale().await {
                 Ok(scale) if plan::is_surplus(self.ordinal, scale.spec.replicas) => {
                     last_response = Instant::now();
                     "the StatefulSet was scaled down, and the leader has to remove this member first".to_owned()
                 }
-                Err(error @ scale::Error::Unavailable { .. }) if last_response.elapsed() < API_OUTAGE_TIMEOUT => {
+                Err(error @ kubernetes::Error::Unavailable { .. }) if last_response.elapsed() < API_OUTAGE_TIMEOUT => {
                     error_chain(&error)
                 }
                 // `helm uninstall` deletes the StatefulSet and the permission to read it.
@@ -86,6 +87,13 @@ pub struct Warnings(Throttle);
 impl Warnings {
     pub fn log(&self, message: &str, reason: &str) {
         if self.0.allows() {
+            tracing::warn!(reason, "{message}");
+        }
+    }
+
+    /// Like [`Self::log`], but logs another reason at once.
+    pub fn log_change(&self, message: &str, reason: &str) {
+        if self.0.allows_about(BuildHasherDefault::<DefaultHasher>::new().hash_one(reason)) {
             tracing::warn!(reason, "{message}");
         }
     }

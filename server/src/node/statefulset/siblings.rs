@@ -79,7 +79,7 @@ impl<'a> Siblings<'a> {
 
     /// Probes the other pods, and describes any conflicts.
     async fn check(&mut self) -> Option<String> {
-        self.count = self.pod.scale.get().await.ok().map(|scale| scale.pods()).or(self.count);
+        self.count = self.pod.scale().await.ok().map(|scale| scale.pods()).or(self.count);
         let count = self.count.unwrap_or_else(|| self.pods_of_members());
         let others = (0..count).filter(|ordinal| *ordinal != self.pod.ordinal);
         let probes = others.map(async |ordinal| Some((ordinal, self.other_cluster_at(ordinal).await?)));
