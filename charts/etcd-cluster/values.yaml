@@ -7,7 +7,8 @@ spec:
   storage:
     size: 8Gi
 
-# Spec of an EtcdBackupSchedule for this cluster, without clusterName. If unset, the chart creates none.
+# Spec of an EtcdBackupSchedule for this cluster, without clusterName. If unset, the chart creates none. With it,
+# spec.bootstrap defaults to `auto` with the same store, so that a new install restores the backups.
 # backupSchedule:
 #   schedule: "0 3 * * *"
 #   store: {s3: {bucket: etcd-backups, credentialsSecret: s3}}

@@ -1,5 +1,9 @@
 {{- if .Values.crds.install }}
-{{- range $path, $_ := .Files.Glob "files/crds/*.yaml" }}
+{{- $files := .Files.Glob "files/crds/*.yaml" }}
+{{- if not $files }}
+{{- fail "the chart has no CRDs, because its files/crds must be a symbolic link to the repository's crds/. Clone with `git clone --config core.symlinks=true`, or replace files/crds with a copy of crds/" }}
+{{- end }}
+{{- range $path, $_ := $files }}
 {{- $crd := $.Files.Get $path | fromYaml }}
 {{- $annotations := dict }}
 {{- if $.Values.crds.keep }}

@@ -10,7 +10,9 @@ async fn packaged_charts_render_and_reference_released_images() {
     layout.unpack(&release_artifact("quorate-images-v", ".tar").unwrap(), 0).await.unwrap();
     let index = std::fs::read_to_string(layout.path().join("index.json")).unwrap();
     let helm = Ctl::new(binaries::tool("helm").unwrap()).argument("template").argument("--kube-version=1.36");
-    for (name, values) in [("quorate-operator", ["--set=registry.mirror=ghcr.io"]), ("etcd", ["--set=image.registry=ghcr.io"])] {
+    for (name, values) in
+        [("quorate-operator", ["--set=registry.mirror=ghcr.io"]), ("etcd", ["--set=image.registry=ghcr.io"])]
+    {
         let chart = release_artifact(&format!("{name}-{}", env!("CARGO_PKG_VERSION")), ".tgz").unwrap();
         let helm = helm.clone().argument("release").argument(chart.to_string_lossy());
         let manifest = helm.run(&values).await.unwrap().success().unwrap();

@@ -1,6 +1,5 @@
 //! Tests the Helm charts: value validation, rendered objects, and install, upgrade and uninstall.
 
-use std::path::Path;
 use std::process::Command;
 
 use hyper::Method;
@@ -10,6 +9,7 @@ use quorate_e2e::kubernetes::{Image, IpStack, Kubernetes};
 use serde_json::{Value, json};
 
 use crate::install::bitnami::assert_contains;
+use crate::install::etcd_values::object;
 use crate::install::quickstart;
 use crate::support::etcdctl::etcdctl;
 use crate::support::namespace::{resource, single_member_spec};
@@ -149,7 +149,8 @@ fn operator_chart_omits_disabled_parts() {
     }
     // The chart detects OpenShift by its `security.openshift.io` API group.
     let chart = chart("quorate-operator");
-    let known = ["--kube-version", "1.36", "--api-versions", "security.openshift.io/v1", "--set=registry.mirror=r.test"];
+    let known =
+        ["--kube-version", "1.36", "--api-versions", "security.openshift.io/v1", "--set=registry.mirror=r.test"];
     let openshift = helm(&[&["template", "release", &chart][..], &known].concat()).unwrap();
     assert!(!openshift.contains("runAsUser: 65532"), "{openshift}");
     let digest = format!("sha256:{}", "0".repeat(64));
@@ -187,6 +188,23 @@ fn cluster_chart_renders_documented_schedule_under_cluster_name() {
     assert!(schedule.contains("clusterName: db\n") && schedule.contains("recorder: {}"), "{schedule}");
     assert_eq!(rendered.matches("bucket: etcd-backups").count(), 2, "{rendered}");
     assert!(!template("etcd-cluster", &[]).unwrap().contains("EtcdBackupSchedule"));
+}
+
+#[test]
+fn cluster_chart_bootstraps_from_store_of_its_schedule() {
+    let schedule = "backupSchedule.schedule=@daily,backupSchedule.store.s3.bucket=own,\
+                    backupSchedule.encryption.identitySecret=key";
+    for (bootstrap, is_from_schedule) in [
+        ("spec.replicas=3", true),
+        ("spec.bootstrap.auto.store.s3.bucket=own", true),
+        ("spec.bootstrap.auto.store.s3.bucket=other", false),
+        ("spec.bootstrap.restore.backupName=old", false),
+    ] {
+        let rendered = template("etcd-cluster", &[schedule, bootstrap]).unwrap();
+        let cluster = object(&rendered, "EtcdCluster");
+        let has_all = ["auto:", "bucket: own", "identitySecret: key"].iter().all(|part| cluster.contains(part));
+        assert_eq!((has_all, cluster.contains("identitySecret")), (is_from_schedule, is_from_schedule), "{cluster}");
+    }
 }
 
 #[test]
@@ -616,10 +634,16 @@ fn crd_files() -> Vec<String> {
 
 #[test]
 fn chart_crds_match_generated_crds() {
-    let dir = binaries::repository();
-    for file in &crd_files() {
-        let read = |dir: &Path| std::fs::read_to_string(dir.join(file)).unwrap();
-        let same = read(&dir.join("crds")) == read(&dir.join("charts/quorate-operator/files/crds"));
-        assert!(same, "{file} in the chart is not the one in crds/; `make fix` writes both");
-    }
+    let rendered = template("quorate-operator", &[]).unwrap();
+    assert_eq!(rendered.matches("\nkind: CustomResourceDefinition\n").count(), crd_files().len());
+
+    // In a checkout without symbolic links, the link is a file.
+    let dir = tempfile::tempdir().unwrap();
+    let copy = dir.path().join("chart");
+    assert!(Command::new("cp").args(["-RL", &chart("quorate-operator")]).arg(&copy).status().unwrap().success());
+    std::fs::remove_dir_all(copy.join("files/crds")).unwrap();
+    std::fs::write(copy.join("files/crds"), "../../../crds").unwrap();
+    let values = "--set=registry.mirror=r.test";
+    let refusal = helm(&["template", "release", copy.to_str().unwrap(), "--kube-version=1.36", values]);
+    assert_contains(&refusal.unwrap_err(), &["symbolic link"]);
 }
