@@ -9,6 +9,7 @@
 //! - [`TargetDirs`]: locks the directories against other restores, and cleans up after an interrupted one.
 //! - [`Staging`]: the directory while it is being written. It is renamed into place once complete.
 //! - [`repair`]: copies an existing member to a new data directory, for `etcdutl repair`.
+//! - [`unnamed`]: snapshot files while they are being written.
 //!
 //! This crate is internal to Quorate's binaries.
 
@@ -25,6 +26,7 @@ pub mod repair;
 mod staging;
 pub mod store;
 mod target_dirs;
+pub mod unnamed;
 
 pub use cluster::{Cluster, Member};
 pub use dir::sync_parent;

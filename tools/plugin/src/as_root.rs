@@ -4,14 +4,16 @@
 //! Running etcdctl in a pod wouldn't do: member pods have no user certificate, and a password in an exec command would
 //! appear in the API server's audit log.
 
+use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
-use quorate_format::private_file;
 use quorate_operator::crd::auth::{PASSWORD, ROOT};
 use quorate_operator::crd::v1alpha1::EtcdCluster;
 use quorate_operator::desired::auth::{self, RootAccess};
@@ -40,6 +42,8 @@ pub struct RootConnection {
     pub certificates: Option<[String; 3]>,
     /// The password of `root`. `None` if all members have client TLS.
     pub password: Option<Plaintext>,
+    /// The files at those paths.
+    _files: Option<[File; 3]>,
     _dir: TempDir,
 }
 
@@ -47,7 +51,7 @@ impl RootConnection {
     /// Prepares the tunnels to the members in these pods.
     pub async fn open(access: &KubeClient, resource: &EtcdCluster, pods: &[Pod]) -> Result<Self, Error> {
         let cluster = &resource.name_any();
-        let dir = tempfile::tempdir().map_err(temp_dir_error)?;
+        let dir = private_dir().map_err(temp_dir_error)?;
         let host = format!("{}.{}.svc", name::client(cluster), access.namespace);
         let mut tunnels = Vec::new();
         for pod in pods {
@@ -57,12 +61,13 @@ impl RootConnection {
             let hint = format!("`kubectl quorate status {cluster}` shows the state of its members");
             return Err(Error::precondition(format!("{cluster} has no running member"), hint));
         }
-        let certificates = match tunnels.iter().any(Tunnel::is_tls) {
+        let files = match tunnels.iter().any(Tunnel::is_tls) {
             true => Some(certificates(access, cluster, dir.path()).await?),
             false => None,
         };
         let password = if tunnels.iter().all(Tunnel::is_tls) { None } else { password(access, resource).await? };
-        Ok(Self { tunnels, certificates, password, _dir: dir })
+        let certificates = files.as_ref().map(|files| files.each_ref().map(path_of));
+        Ok(Self { tunnels, certificates, password, _files: files, _dir: dir })
     }
 
     pub fn endpoints(&self) -> Vec<String> {
@@ -114,7 +119,7 @@ impl RootConnection {
         let running = command.spawn().map_err(failed)?.wait_with_output();
         tokio::select! {
             result = self.serve_while(access, running) => result.map_err(failed),
-            // Catch Ctrl-C, so that the temporary directory with the private key is removed.
+            // Catch Ctrl-C, so that the temporary directory with the sockets is removed.
             _ = tokio::signal::ctrl_c() => Err(Error::Exit(130)),
         }
     }
@@ -130,15 +135,45 @@ async fn password(access: &KubeClient, cluster: &EtcdCluster) -> Result<Option<P
     Ok(read_password(secret.as_slice(), &name, PASSWORD).into_text())
 }
 
-/// Writes the client certificate, its key and the CA to files with mode 0600.
-async fn certificates(access: &KubeClient, cluster: &str, dir: &Path) -> Result<[String; 3], Error> {
+/// Writes the client certificate, its key and the CA to files without a name, which not even a killed plugin leaves
+/// behind.
+async fn certificates(access: &KubeClient, cluster: &str, dir: &Path) -> Result<[File; 3], Error> {
     let secret = access.api::<Secret>().get(&name::client_secret(cluster)).await;
     let data = secret.map_err(|error| access.api_error::<Secret>("get", error))?.data.unwrap_or_default();
-    let write = |key: &str| -> Result<String, Error> {
-        let path = dir.join(key);
+    let write = |key: &str| {
         let content = data.get(key).map(|content| content.0.as_slice()).unwrap_or_default();
-        private_file::create(&path).and_then(|mut file| file.write_all(content)).map_err(temp_dir_error)?;
-        Ok(path.display().to_string())
+        unnamed_file(dir, content).map_err(temp_dir_error)
     };
     Ok([write("tls.crt")?, write("tls.key")?, write("ca.crt")?])
+}
+
+/// Only this user may reach the sockets in the directory.
+fn private_dir() -> io::Result<TempDir> {
+    tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir()
+}
+
+fn unnamed_file(dir: &Path, content: &[u8]) -> io::Result<File> {
+    let mut file = tempfile::tempfile_in(dir)?;
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    file.write_all(content)?;
+    Ok(file)
+}
+
+/// Returns a path by which this user's other processes can read the file while it is open.
+fn path_of(file: &File) -> String {
+    format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_key_has_no_name_but_child_process_can_read_it() {
+        let dir = private_dir().unwrap();
+        let key = unnamed_file(dir.path(), b"secret").unwrap();
+        assert_eq!(dir.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+        assert_eq!(std::process::Command::new("cat").arg(path_of(&key)).output().unwrap().stdout, b"secret");
+    }
 }

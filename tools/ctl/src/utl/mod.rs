@@ -101,6 +101,8 @@ pub struct Storage {
 
 /// Runs etcdutl. `args` starts with the binary's name.
 pub fn run(args: Vec<OsString>, storage: Storage) -> ExitCode {
+    // RocksDB leaves the modes of its files to the umask.
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     match parse_and_run(args, storage) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),

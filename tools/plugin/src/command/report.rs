@@ -1,5 +1,8 @@
 //! `report`: writes a support bundle. It is a single plain file, so that users can review it before sharing it.
 
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::{Event, Pod};
@@ -38,7 +41,9 @@ pub async fn run(access: &KubeClient, name: &str, file: Option<PathBuf>) -> Resu
     sections.extend(list::<EtcdBackupSchedule>(access, |one| one.spec.cluster_name == name).await);
     sections.extend(list::<EtcdBackup>(access, |one| one.spec.cluster_name == name).await);
     sections.extend(list::<EtcdRestore>(access, |one| one.spec.cluster_name == name).await);
-    std::fs::write(&file, secret::urls(&write(&sections))).map_err(Error::Output)?;
+    // Logs can name keys.
+    let opened = File::options().write(true).create(true).truncate(true).mode(0o600).open(&file);
+    opened.and_then(|mut out| out.write_all(secret::urls(&write(&sections)).as_bytes())).map_err(Error::Output)?;
     stdout::line(&format!(
         "{} has the state of {name} and the last lines of all logs. Secrets are left out, but logs can name keys of \
          your data: read the file before you publish it",

@@ -11,10 +11,10 @@ use quorate_client::globals::NO_TIMEOUT;
 use quorate_client::go::{self, format_duration, format_size};
 use quorate_client::output::{Json, write_line};
 use quorate_client::{Client, Error, log};
-use quorate_format::{hex, private_file};
+use quorate_format::hex;
 use quorate_proto::etcdserverpb::SnapshotRequest;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_restore::sync_parent;
+use quorate_restore::{sync_parent, unnamed};
 use tokio::time::{Instant, timeout_at};
 
 use super::uncached::UncachedWriter;
@@ -72,7 +72,7 @@ async fn save(client: &mut Client, endpoint: &str, path: &Path, deadline: Instan
         let (received, computed) = (hex(&fetched.received), hex(&fetched.computed));
         return Err(format!("sha256 checksum of the received snapshot is {computed}, the server sent {received}"));
     }
-    part.file.sync_all().map_err(|error| format!("could not fsync snapshot: {error}"))?;
+    unnamed::link(&part.file, &part.path).map_err(|error| format!("could not fsync snapshot: {error}"))?;
     let fields = vec![
         ("endpoint", Json::from(endpoint)),
         ("size", Json::from(format_size(fetched.bytes))),
@@ -85,7 +85,8 @@ async fn save(client: &mut Client, endpoint: &str, path: &Path, deadline: Instan
     Ok(fetched.version)
 }
 
-/// The temporary `.part` file of a download. It is deleted on drop unless it has been renamed.
+/// The temporary `.part` file of a download. It gets that name when it is complete, and is deleted on drop unless it
+/// has been renamed.
 struct PartFile {
     path: PathBuf,
     file: File,
@@ -97,7 +98,7 @@ impl PartFile {
         path.push(".part");
         let path = PathBuf::from(path);
         // A snapshot contains all keys and secrets, so only the owner may read it.
-        let file = private_file::create(&path).map_err(|error| {
+        let file = unnamed::create(&path).map_err(|error| {
             let shown = path.display();
             format!("could not open {shown} (open {shown}: {})", go::error_message(&error))
         })?;
