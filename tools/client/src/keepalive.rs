@@ -19,14 +19,15 @@ const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Renews the lease every third of its TTL, until it is gone or `on_renewal` returns an error. Fails over to the next
 /// endpoint on an error or timeout, for as long as the lease may still exist. `alive_until` is the assumed expiry
-/// before the first response.
+/// before the first response. `on_renewal` also gets the time of the request, from which the TTL certainly lasts.
 pub async fn keep_alive<E>(
     client: &mut Client,
     id: i64,
     mut alive_until: Instant,
-    mut on_renewal: impl FnMut(LeaseKeepAliveResponse) -> Result<(), E>,
+    mut on_renewal: impl FnMut(LeaseKeepAliveResponse, Instant) -> Result<(), E>,
 ) -> Result<(), E> {
     while Instant::now() < alive_until {
+        let mut requested_at = Instant::now();
         if let Ok(mut renewals) = KeepAliveStream::open(client, id, attempt_deadline(alive_until)).await {
             while let Ok(response) = renewals.next(attempt_deadline(alive_until)).await {
                 if response.ttl <= 0 {
@@ -34,9 +35,10 @@ pub async fn keep_alive<E>(
                 }
                 let now = Instant::now();
                 let ttl = Duration::from_secs(response.ttl.unsigned_abs());
-                on_renewal(response)?;
+                on_renewal(response, requested_at)?;
                 alive_until = now + ttl;
                 sleep_until(now + ttl / 3).await;
+                requested_at = Instant::now();
                 if renewals.request().await.is_err() {
                     break;
                 }
@@ -174,7 +176,7 @@ mod tests {
         let mut client = Client::with_defaults(&endpoints).await;
         let alive_until = Instant::now() + Duration::from_secs(TTL_S.unsigned_abs());
         let mut renewals = 0;
-        let result = keep_alive(&mut client, 7, alive_until, |_| {
+        let result = keep_alive(&mut client, 7, alive_until, |_, _| {
             renewals += 1;
             if renewals < 2 { Ok(()) } else { Err("renewed by the other member") }
         });

@@ -104,13 +104,15 @@ impl Session {
     }
 
     /// Waits until the lock or election `name` has one key for each of `callers` etcdctl processes, and the server has
-    /// `watchers` watchers in total.
+    /// `watchers` watchers besides the holder's.
     ///
     /// Call it before sending a signal to a waiting etcdctl. An earlier signal could interrupt an RPC, which makes the
     /// output nondeterministic.
     async fn wait_until_queued(&self, name: &str, callers: usize, watchers: usize) {
         self.wait_for_keys(name, callers).await;
         let address = self.cluster.members()[0].endpoint().parse().unwrap();
+        // Only our etcdctl watches the key that it holds.
+        let watchers = watchers + usize::from(self.client == Flavour::Quorate);
         let expected = format!("\netcd_debugging_mvcc_watcher_total {watchers}\n");
         wait::until(&format!("{watchers} watchers"), WAIT_TIMEOUT, async || {
             let (_, metrics) = health::get(address, "/metrics").await?;

@@ -4,6 +4,7 @@ pub(crate) mod certificate_expiry;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
+pub(crate) mod lock_command;
 pub(crate) mod passwords;
 pub(crate) mod revocation;
 pub(crate) mod sockets;

@@ -55,15 +55,16 @@ async fn observe(setup: Setup, name: &[u8]) -> Result<(), Failure> {
 
 async fn campaign(setup: Setup, name: &[u8], proposal: &OsString) -> Result<(), Failure> {
     let (session, client) = setup.open().await?;
-    concurrency::contend(client, name, to_bytes(proposal), TTL_S, EXPIRED, async |_, candidate, lease, signals| {
-        lead(&session, candidate, lease, signals).await
+    concurrency::contend(client, name, to_bytes(proposal), TTL_S, EXPIRED, async |header, candidate, lease, signals| {
+        lead(&session, header.revision, candidate, lease, signals).await
     })
     .await
 }
 
-/// Prints the leader's key, and leads until a signal arrives or the lease expires.
+/// Prints the leader's key, and leads until a signal arrives or the leadership is lost.
 async fn lead(
     session: &Session,
+    revision: i64,
     candidate: &mut Contender,
     lease: &mut concurrency::LeaseSession,
     signals: &mut Signals,
@@ -71,6 +72,6 @@ async fn lead(
     session.output.print(&candidate.read().await?)?;
     tokio::select! {
         () = signals.next() => Ok(()),
-        () = lease.expired() => Err(Failure::error(EXPIRED)),
+        () = concurrency::lost(candidate, lease, revision) => Err(Failure::error(EXPIRED)),
     }
 }

@@ -132,7 +132,7 @@ impl KeepAlive {
         }
         // The lease's remaining time is unknown until the first response.
         let first = client.deadline();
-        keep_alive(&mut client, id, first, |response| session.output.print(&KeepAliveOutput(response))).await?;
+        keep_alive(&mut client, id, first, |response, _| session.output.print(&KeepAliveOutput(response))).await?;
         if session.output.format == Format::Simple {
             write_line(&format!("lease {id:016x} expired or revoked."))?;
         }

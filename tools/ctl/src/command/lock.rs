@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 
 use bytes::Bytes;
 use quorate_client::failure::Failure;
@@ -12,18 +12,22 @@ use quorate_client::output::Json;
 use quorate_client::{go, log};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-use super::concurrency::{self, Contender, SESSION_EXPIRED, Signals};
+use super::concurrency::supervisor::{Outcome, Supervisor};
+use super::concurrency::{self, Contender, LeaseSession, SESSION_EXPIRED, Signals};
 use super::{Session, Setup};
 
 /// TTL in seconds if `--ttl` isn't positive.
 const DEFAULT_TTL_S: i64 = 60;
 /// Exit code that Go reports for a process killed by a signal.
 const KILLED_EXIT_CODE: u8 = 255;
+const LOST: &str = "session expired";
 
 /// Acquires a named lock
 ///
 /// The lock is held until this command gets a signal, or until COMMAND exits. COMMAND receives the lock's key
 /// and revision in ETCD_LOCK_KEY and ETCD_LOCK_REV. Put `--` before a command that has flags.
+///
+/// If the lock is lost or etcdctl is killed, COMMAND and its children get SIGTERM, and then SIGKILL.
 #[derive(clap::Args, Clone, Debug)]
 #[command(override_usage = "etcdctl lock [OPTIONS] <LOCKNAME> [COMMAND ARGS...]")]
 pub(super) struct Lock {
@@ -43,8 +47,8 @@ impl Lock {
         let (name, ttl) = (name.as_bytes(), ttl(self.ttl));
         concurrency::contend(client, name, Bytes::new(), ttl, SESSION_EXPIRED, async |header, lock, lease, signals| {
             match command.split_first() {
-                Some((executable, args)) => run_child(executable, args, lock.key(), header).await,
-                None => hold(&session, lock, lease, signals).await,
+                Some((executable, args)) => run_child(executable, args, lock, lease, header).await,
+                None => hold(&session, header.revision, lock, lease, signals).await,
             }
         })
         .await
@@ -60,11 +64,12 @@ fn ttl(flag: i64) -> i64 {
     DEFAULT_TTL_S
 }
 
-/// Prints the lock's key, and holds the lock until a signal arrives or the lease expires.
+/// Prints the lock's key, and holds the lock until a signal arrives or it is lost.
 async fn hold(
     session: &Session,
+    revision: i64,
     lock: &mut Contender,
-    lease: &mut concurrency::LeaseSession,
+    lease: &mut LeaseSession,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let own = lock.read().await?;
@@ -74,23 +79,33 @@ async fn hold(
     session.output.print(&own)?;
     tokio::select! {
         () = signals.next() => Ok(()),
-        () = lease.expired() => Err(Failure::error("session expired")),
+        () = concurrency::lost(lock, lease, revision) => Err(Failure::error(LOST)),
     }
 }
 
 /// Runs the child process while the lock is held. Signals aren't forwarded, because the terminal sends them to the
 /// child too.
-async fn run_child(executable: &OsStr, args: &[OsString], key: &Bytes, header: ResponseHeader) -> Result<(), Failure> {
-    let status = tokio::process::Command::new(executable)
-        .args(args)
-        .env("ETCD_LOCK_KEY", OsString::from_vec(key.to_vec()))
-        .env("ETCD_LOCK_REV", header.revision.to_string())
-        .stdin(Stdio::null())
-        .status()
-        .await;
-    match status {
-        Ok(status) => exit_result(status),
-        Err(error) => Err(Failure::error(spawn_error(executable, &error))),
+async fn run_child(
+    executable: &OsStr,
+    args: &[OsString],
+    lock: &mut Contender,
+    lease: &mut LeaseSession,
+    header: ResponseHeader,
+) -> Result<(), Failure> {
+    let variables = [
+        ("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec())),
+        ("ETCD_LOCK_REV", header.revision.to_string().into()),
+    ];
+    let failed = |error| Failure::error(format!("could not supervise the command: {error}"));
+    let supervisor = Supervisor::start(executable, args, variables, lease.ttl()).map_err(failed)?;
+    let deadline = lease.deadline();
+    match supervisor.wait(deadline, concurrency::lost(lock, lease, header.revision)).await.map_err(failed)? {
+        Outcome::Exited(status) => exit_result(status),
+        Outcome::NotStarted(error) => Err(Failure::error(spawn_error(executable, &error))),
+        Outcome::Stopped => {
+            lease.abandon();
+            Err(Failure::error(format!("{LOST}: the command was stopped, because the lock is lost")))
+        }
     }
 }
 

@@ -125,8 +125,11 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 }
 
 fn parse_and_run(args: Vec<OsString>) -> Result<(), Failure> {
-    let root = command_line::define(Cli::command());
     let words: Vec<OsString> = args.into_iter().skip(1).collect();
+    if let Some(result) = concurrency::supervisor::run(&words) {
+        return result.map_err(Failure::error);
+    }
+    let root = command_line::define(Cli::command());
     if let Some(result) = utl::legacy_etcdctl::run(&root, &words) {
         return result;
     }

@@ -24,6 +24,8 @@ pub(in crate::command) const SESSION_EXPIRED: &str = "mutex: session is expired"
 /// Effectively no timeout: only the lease limits how long a waiter blocks.
 const UNBOUNDED_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(in crate::command) struct Contender {
     client: Client,
     range: KeyRange,
@@ -68,6 +70,23 @@ impl Contender {
         self.client.call_until(own, Instant::now() + UNBOUNDED_TIMEOUT).await
     }
 
+    /// Waits until this holder's key is deleted, which existed at `revision`. The next renewal would show a revoked
+    /// lease only later, and a deleted key never. Retries after errors, because the lease covers an outage.
+    pub(in crate::command) async fn deleted(&mut self, mut revision: i64) {
+        loop {
+            match self.watch_deletion(self.key.clone(), revision).await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            }
+            match self.read().await {
+                Ok(own) if own.kvs.is_empty() => return,
+                Ok(own) => revision = own.header.unwrap_or_default().revision,
+                Err(_) => {}
+            }
+        }
+    }
+
     /// Deletes this waiter's key, which releases the lock or leaves the queue.
     pub(in crate::command) async fn release(mut self) -> Result<(), Error> {
         self.client.call(DeleteRangeRequest { key: self.key, ..Default::default() }).await?;
@@ -98,22 +117,23 @@ impl Contender {
             let response = self.client.call_until(predecessor.clone(), Instant::now() + UNBOUNDED_TIMEOUT).await?;
             let Some(older) = response.kvs.into_iter().next() else { return Ok(has_waited) };
             has_waited = true;
-            let mut deletion = WatchStream::with_failover(self.client.clone());
-            let request = WatchCreateRequest {
-                key: older.key,
-                start_revision: response.header.unwrap_or_default().revision + 1,
-                filters: vec![FilterType::Noput.into()],
-                ..Default::default()
-            };
-            deletion.add(request, Vec::new());
-            loop {
-                let update = deletion.next().await?;
-                if !update.response.events.is_empty() || update.response.compact_revision != 0 {
-                    break;
-                }
-                if let Some(reason) = update.cancel_reason {
-                    return Err(Error::Status(tonic::Status::failed_precondition(reason)));
-                }
+            self.watch_deletion(older.key, response.header.unwrap_or_default().revision).await?;
+        }
+    }
+
+    /// Waits until `key` is deleted after `revision`. Returns false if a compaction hides whether it was.
+    async fn watch_deletion(&self, key: Bytes, revision: i64) -> Result<bool, Error> {
+        let mut deletion = WatchStream::with_failover(self.client.clone());
+        let filters = vec![FilterType::Noput.into()];
+        deletion
+            .add(WatchCreateRequest { key, start_revision: revision + 1, filters, ..Default::default() }, Vec::new());
+        loop {
+            let update = deletion.next().await?;
+            if !update.response.events.is_empty() || update.response.compact_revision != 0 {
+                return Ok(!update.response.events.is_empty());
+            }
+            if let Some(reason) = update.cancel_reason {
+                return Err(Error::Status(tonic::Status::failed_precondition(reason)));
             }
         }
     }

@@ -5,6 +5,7 @@ mod contender;
 mod observer;
 mod session;
 mod signals;
+pub(super) mod supervisor;
 
 use bytes::Bytes;
 use quorate_client::Client;
@@ -47,4 +48,12 @@ pub(super) async fn contend(
     lease.close().await;
     result?;
     Ok(released?)
+}
+
+/// Waits until the lock or the leadership that was held at `revision` is lost, or is about to be.
+pub(super) async fn lost(contender: &mut Contender, lease: &mut LeaseSession, revision: i64) {
+    tokio::select! {
+        () = contender.deleted(revision) => {}
+        () = lease.ending() => {}
+    }
 }

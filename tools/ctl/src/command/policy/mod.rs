@@ -20,8 +20,8 @@ trait Rule: Sized {
     /// Returns the prefix, user or member that the rule is for.
     fn subject(&self) -> &[u8];
     async fn remove(self, client: &mut Client) -> Result<(), Error>;
-    /// The subject comes last, because it can be long. Scripts count columns, so those that release 0.1.2 lacks appear
-    /// only if a rule uses them.
+    /// The subject comes last, because it can be long. Scripts count columns, so the optional ones appear only
+    /// if a rule uses them.
     fn table(rules: &[Self]) -> Table;
     fn json(&self) -> Object;
 
