@@ -17,7 +17,7 @@ pub struct Rehearsal {
     #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
 
-    /// Timeout for one restore drill, in seconds.
+    /// Timeout for one restore drill, in seconds. Five minutes are added for each GiB of the database.
     #[serde(default = "deadline")]
     #[schemars(range(min = 30, max = 604_800))]
     pub deadline_seconds: i64,

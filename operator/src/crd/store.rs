@@ -159,7 +159,10 @@ pub struct ClaimedVolume {
 
 /// Client-side encryption with age, applied before a backup leaves the pod.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[x_kube(validation = Rule::new("self.recipients.size() > 0 || has(self.identitySecret)").message("encryption: give recipients to encrypt, or identitySecret to decrypt"))]
+#[x_kube(
+    validation = Rule::new("(has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)").message("encryption: give recipients to encrypt, or identitySecret to decrypt"),
+    validation = Rule::new("!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0").message("encryption: give either recipients or allowPlaintext")
+)]
 #[serde(rename_all = "camelCase")]
 pub struct Encryption {
     /// age public keys (`age1…`). Any matching private key decrypts the backups. If empty, backups aren't encrypted.
@@ -172,6 +175,11 @@ pub struct Encryption {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub identity_secret: Option<String>,
+
+    /// Writes unencrypted backups and changes to a store that has encrypted ones. Without it, such a store needs
+    /// `recipients`. It has no effect on a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_plaintext: Option<bool>,
 }
 
 /// Pods that take, record or restore backups.

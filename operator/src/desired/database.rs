@@ -34,6 +34,12 @@ pub fn read_time(bytes: f64) -> Duration {
     Duration::from_secs((bytes / BYTES_PER_SECOND) as u64)
 }
 
+/// Returns the time that a backup or a restore drill gets on top of its `deadlineSeconds`: five minutes for each whole
+/// GiB. That suffices for a disk of 100 MB/s and a store of 30 MB/s.
+pub fn extra_seconds(bytes: f64) -> i64 {
+    300 * (bytes as i64 >> 30)
+}
+
 fn parse(size: Option<&str>) -> Option<f64> {
     quantity::bytes(&Quantity(size?.to_owned()))
 }

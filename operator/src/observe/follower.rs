@@ -33,6 +33,8 @@ pub struct RecorderReport {
     pub trouble: Option<String>,
     pub access_trouble: Option<String>,
     pub no_backup_at: Option<jiff::Timestamp>,
+    /// Whether changes are being recorded. If so, any `trouble` concerns only the backup.
+    pub ready: bool,
 }
 
 /// The last revision that the recorder has uploaded, and its time.
@@ -60,7 +62,7 @@ pub struct CutOverResult {
     /// Hash of the data at `revision`. `None` if it is no longer available, because the migration mirror has restarted
     /// since the cut-over and the target cluster was compacted.
     pub hash: Option<i64>,
-    /// How the users and roles of the two clusters may differ.
+    /// How the auth setting, quotas and user limits of the two clusters differ.
     pub warning: Option<String>,
 }
 

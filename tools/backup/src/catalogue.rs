@@ -178,7 +178,7 @@ pub(crate) fn time_limit(object: &ObjectMeta) -> Option<Timestamp> {
     modified(object)?.checked_add(CLOCK_SKEW).ok()
 }
 
-fn id_of_manifest(object: &ObjectMeta) -> Option<String> {
+pub(crate) fn id_of_manifest(object: &ObjectMeta) -> Option<String> {
     let parts: Vec<_> = object.location.parts().collect();
     match parts.as_slice() {
         [backups, id, file] if backups.as_ref() == layout::BACKUPS && file.as_ref() == layout::MANIFEST => {
@@ -445,7 +445,7 @@ pub(crate) mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), revision.to_string()).unwrap();
         let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
-        let uploaded = transfer::upload(store, id, "one", file.path(), &encoding).await.unwrap();
+        let uploaded = transfer::upload(store, id, "one", file.reopen().unwrap(), &encoding).await.unwrap();
         let manifest = Manifest {
             cluster_id: cluster_id.to_owned(),
             revision,

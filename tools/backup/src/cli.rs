@@ -1,12 +1,14 @@
 //! The CLI entry point: parses arguments, runs the command, handles signals and reports the result.
 
+use std::fs::File;
 use std::io::{IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 use quorate_format::secret::Lines;
+use rustix::fs::Mode;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -26,10 +28,7 @@ use crate::command::undo::Undo;
 use crate::command::verify::Verify;
 use crate::report::{self, Failure, Reason};
 use crate::restore::{self, SelectedBackup};
-use crate::{layout, transfer};
-
-/// The value of `--report` in the operator's pods.
-const OPERATOR_REPORT: &str = "/dev/termination-log";
+use crate::transfer;
 
 #[derive(Parser)]
 #[command(
@@ -54,7 +53,7 @@ enum Command {
     /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep
     Take(Take),
     /// Lists the backups in a store, newest first
-    List(StoreAccess),
+    List(list::List),
     /// Verifies a backup by reading all of it; writes nothing
     Verify(Verify),
     /// Deletes old backups that --keep-last and --keep-for don't keep
@@ -98,26 +97,23 @@ struct FromMembers<C: Args> {
     command: C,
 }
 
-impl Arguments {
-    /// Returns whether the Kubernetes operator started this process, judging by the report path and the backup ID.
-    ///
-    /// If so, `--idempotent` and `--create-store` are implied. Released operators pass neither flag, but they retry
-    /// jobs whose result was lost, and they expect the store directory to be created.
-    fn is_operator(&self) -> bool {
-        let has_generated_id = match &self.command {
-            Command::Take(take) => take.id.as_deref().is_some_and(layout::is_generated),
-            Command::Delete(delete) => layout::is_generated(&delete.id),
-            _ => true,
-        };
-        has_generated_id && self.report.as_deref() == Some(Path::new(OPERATOR_REPORT))
+impl Command {
+    /// Returns the permissions that new files and directories must lack. The object store's client has no setting for
+    /// them, and the user's umask usually lets everybody read.
+    fn umask(&self) -> Mode {
+        match self {
+            Self::Take(Take { target, .. }) | Self::Record(Record { target, .. }) if target.group_readable => {
+                Mode::WGRP | Mode::RWXO
+            }
+            _ => Mode::RWXG | Mode::RWXO,
+        }
     }
 }
 
 /// Runs `quorate-backup` with the process's arguments.
 pub fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let is_operator = arguments.is_operator();
-    let Arguments { command, report } = arguments;
+    let Arguments { command, report } = Arguments::parse();
+    rustix::process::umask(command.umask());
     let log = tracing_subscriber::fmt().with_writer(|| Lines(std::io::stderr()));
     match std::io::stderr().is_terminal() {
         true => log.with_target(false).init(),
@@ -130,7 +126,7 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let result = runtime.block_on(run_with_signals(command, is_operator));
+    let result = runtime.block_on(run_with_signals(command));
     // Doesn't wait for threads that read or write a database: they would delay the exit after a signal.
     runtime.shutdown_background();
     let printed = match &result {
@@ -147,7 +143,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-async fn run_with_signals(command: Command, is_operator: bool) -> Result<Value, Failure> {
+async fn run_with_signals(command: Command) -> Result<Value, Failure> {
     let stop = CancellationToken::new();
     let signals = async {
         let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
@@ -159,7 +155,7 @@ async fn run_with_signals(command: Command, is_operator: bool) -> Result<Value, 
             _ = interrupt.recv() => {}
         }
     };
-    let mut work = pin!(run(command, is_operator, stop.clone()));
+    let mut work = pin!(run(command, stop.clone()));
     tokio::select! {
         result = &mut work => return result,
         () = signals => stop.cancel(),
@@ -167,18 +163,18 @@ async fn run_with_signals(command: Command, is_operator: bool) -> Result<Value, 
     work.await
 }
 
-async fn run(command: Command, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
+async fn run(command: Command, stop: CancellationToken) -> Result<Value, Failure> {
     let result = match command {
         // Graceful shutdown: the recorder flushes buffered changes, and `take` deletes its incomplete upload.
-        Command::Record(record) => Some(Box::pin(record.run(is_operator, stop)).await),
-        Command::Take(take) => Some(Box::pin(take.run(is_operator, stop)).await),
+        Command::Record(record) => Some(Box::pin(record.run(stop)).await),
+        Command::Take(take) => Some(Box::pin(take.run(stop)).await),
         // The other commands can be cancelled at any point: the next run cleans up after them.
-        Command::List(access) => stop.run_until_cancelled(list::run(&access)).await,
+        Command::List(command) => stop.run_until_cancelled(list::run(command)).await,
         Command::Verify(verify) => stop.run_until_cancelled(verify.run()).await,
         Command::Prune(prune) => stop.run_until_cancelled(prune.run()).await,
-        Command::Delete(delete) => stop.run_until_cancelled(delete.run(is_operator)).await,
+        Command::Delete(delete) => stop.run_until_cancelled(delete.run()).await,
         Command::Export(command) => stop.run_until_cancelled(run_export(command)).await,
-        Command::Restore(command) => stop.run_until_cancelled(run_restore(command, is_operator)).await,
+        Command::Restore(command) => stop.run_until_cancelled(run_restore(command)).await,
         Command::Copy(command) => stop.run_until_cancelled(run_copy(command)).await,
         Command::Changes(changes) => stop.run_until_cancelled(changes.run()).await,
         Command::Undo(undo) => stop.run_until_cancelled(Box::pin(undo.run())).await,
@@ -201,26 +197,21 @@ async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
     Ok(report)
 }
 
-async fn run_restore(command: FromStore<Restore>, is_operator: bool) -> Result<Value, Failure> {
+async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
     let FromStore { access, mut command } = command;
     // After an empty result the server creates the member, so its origin isn't recorded.
     command.member.idempotent |= command.allow_empty;
     let source = command.source(&access.redacted_url());
     if command.member.should_skip(&source)? {
-        let mut report = restore_report(None::<()>);
-        if let Some(warning) = command.check_unrecorded(&access).await? {
-            tracing::warn!("{warning}");
-            report["warning"] = json!(warning);
-        }
-        return Ok(report);
+        return Ok(restore_report(None::<()>));
     }
     if command.choice.latest && command.member.has_peers()? {
         return Err(restore::Error::AmbiguousLatest.into());
     }
     let may_be_empty = command.allow_empty && command.choice.backup == restore::BackupSelector::default();
     let store = match access.open() {
-        // Kubernetes guarantees that the volume is mounted, and only the first backup creates the directory on it.
-        Err(Failure { error: Reason::StoreMissing, .. }) if may_be_empty && is_operator => {
+        // A missing bucket shows only at the first request.
+        Err(Failure { error: Reason::StoreMissing, .. }) if may_be_empty && command.allow_missing_store => {
             return Ok(json!({"empty": true}));
         }
         opened => opened?,
@@ -237,10 +228,8 @@ async fn run_restore(command: FromStore<Restore>, is_operator: bool) -> Result<V
     };
     let chosen = &state.backup;
     let chunk_store = ChunkStore::for_backup(&chosen.manifest, store.clone(), keys.clone());
-    let fetch = async |path: &Path| {
-        let to_error = |source| restore::Error::Dir { path: path.to_owned(), source };
-        let file = quorate_format::private_file::create(path).map_err(to_error)?;
-        transfer::download(&*store, &chosen.manifest, &keys, file).await.map(drop).map_err(restore::Error::Transfer)
+    let fetch = async |file: File| {
+        transfer::download(&*store, &chosen.manifest, &keys, file).await.map_err(restore::Error::Transfer)
     };
     let restored = command.run(&source, &state, &*store, chunk_store, fetch).await;
     restored.map(restore_report).map_err(|error| command.choice.explain(error.into(), &state))
@@ -282,22 +271,5 @@ mod tests {
     #[test]
     fn clap_definition_is_valid() {
         Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn operator_invocation_is_detected_by_report_path_and_backup_id() {
-        let (report, id) = ("--report=/dev/termination-log", "--id=20261128T050000Z-4f3a9c1e");
-        for (flags, wanted) in [
-            (&["take", report, id][..], true),
-            (&["delete", report, id], true),
-            (&["record", report], true),
-            (&["take", report, "--id=nightly"], false),
-            (&["take", report], false),
-            (&["take", "--report=result.json", id], false),
-            (&["delete", id], false),
-        ] {
-            let arguments = Arguments::try_parse_from([&["backup"], flags, &["--store=file:///a"]].concat()).unwrap();
-            assert_eq!(arguments.is_operator(), wanted, "{flags:?}");
-        }
     }
 }

@@ -131,6 +131,15 @@ pub enum Password {
     File(PathBuf),
 }
 
+impl Password {
+    fn read(&self) -> Result<String, Error> {
+        match self {
+            Self::Literal(password) => Ok(password.clone()),
+            Self::File(path) => read_password(path),
+        }
+    }
+}
+
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Password").finish_non_exhaustive()
@@ -245,13 +254,16 @@ impl Session {
         Ok((sender, client.watch(requests).await?.into_inner()))
     }
 
+    /// Returns the name and the current password of the user, if it has a readable one.
+    pub fn credentials(&self) -> Option<(String, String)> {
+        let User { name, password } = self.user.as_ref()?;
+        Some((name.clone(), password.read().ok()?))
+    }
+
     /// Fetches a new auth token; tokens expire after five minutes by default. Does nothing without a user.
     pub async fn log_in(&self) -> Result<(), Error> {
         let Some(User { name, password }) = &self.user else { return Ok(()) };
-        let password = match password {
-            Password::Literal(password) => Ok(password.clone()),
-            Password::File(path) => read_password(path),
-        };
+        let password = password.read();
         let connection = self.connection();
         // An unreadable file matters only if authentication is enabled, which the response shows.
         let login = connection.authenticate(name, password.as_deref().unwrap_or_default());

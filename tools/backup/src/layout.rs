@@ -7,6 +7,7 @@
 //! changes/CLUSTER/access/NAME        users, roles and policy after a change
 //! changes/CLUSTER/rollbacks/MS-REV   empty; when the cluster had gone back to an earlier revision
 //! changes/CLUSTER/since/UNIX_MS      empty; when the cluster first wrote to the store
+//! encrypted                          empty; the store has had encrypted data
 //! ```
 //!
 //! The changes of a branch are in `changes/CLUSTER.BRANCH`.
@@ -21,6 +22,7 @@ pub const CHANGES: &str = "changes";
 pub const ACCESS: &str = "access";
 pub const ROLLBACKS: &str = "rollbacks";
 pub const SINCE: &str = "since";
+pub const ENCRYPTED: &str = "encrypted";
 pub const MANIFEST: &str = "manifest.json";
 const ID_BYTES_MAX: usize = 128;
 const BRANCH_BYTES_MAX: usize = 32;
@@ -36,14 +38,6 @@ pub fn parse_id(text: &str) -> Result<String, String> {
     let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_' | b'.');
     let is_id = (1..=ID_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain) && !text.starts_with('.');
     if is_id { Ok(text.to_owned()) } else { Err("use 1 to 128 letters, digits, - _ or .".to_owned()) }
-}
-
-/// Returns whether `id` has the format of a generated backup ID.
-pub fn is_generated(id: &str) -> bool {
-    id.split_once('-').is_some_and(|(time, unique)| {
-        let is_time = time.len() == 16 && jiff::civil::DateTime::strptime("%Y%m%dT%H%M%SZ", time).is_ok();
-        is_time && unique.len() == 8 && unique.bytes().all(|letter| letter.is_ascii_alphanumeric())
-    })
 }
 
 /// Parses `--branch`, which becomes part of the change log's prefix.
@@ -84,14 +78,6 @@ pub fn backup_object(id: &str, part: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn generated_backup_ids_are_distinguished_from_user_ids() {
-        assert!(is_generated("20261128T050000Z-4f3a9c1e"));
-        for chosen in ["nightly", "2026-11-28", "20261128T050000Z-nightly", "20261128T050000Z", "yesterday-4f3a9c1e"] {
-            assert!(!is_generated(chosen), "{chosen}");
-        }
-    }
 
     #[test]
     fn backup_id_must_be_single_safe_path_segment() {

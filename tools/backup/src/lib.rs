@@ -5,6 +5,7 @@
 //! - [`manifest`]: a backup's metadata, written last to commit it. [`layout`]: object names.
 //! - [`catalogue`]: lists and deletes backups. [`retention`]: the retention policy.
 //! - [`store`]: object store access. [`codec`]: compression and encryption. [`transfer`]: upload and download.
+//! - [`encryption`]: keeps plaintext out of an encrypted store.
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
 //! - [`restore`]: creates data directories. [`mirror`]: replicates a running cluster to a copy of it.
 //! - [`undo`]: reverts one prefix in a running cluster.
@@ -18,6 +19,7 @@ pub mod cli;
 pub mod codec;
 pub mod command;
 pub mod contents;
+pub mod encryption;
 pub mod etcd;
 pub mod layout;
 pub mod live_rows;

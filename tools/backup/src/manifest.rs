@@ -11,8 +11,7 @@ use sha2::{Digest, Sha256};
 /// Newest version of the manifest's format. Readers reject a higher number.
 pub const FORMAT: u32 = 2;
 
-/// Returns the format version for a new manifest. Only backups taken with `--branch` use version 2, so that releases
-/// without that flag can't read them and therefore never prune them.
+/// Returns the format version for a new manifest. Version 2 added the field `branch`.
 pub fn format(branch: Option<&str>) -> u32 {
     if branch.is_some() { 2 } else { 1 }
 }

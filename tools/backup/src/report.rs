@@ -42,6 +42,8 @@ pub enum Reason {
     HashMismatch,
     /// The data is encrypted, and no matching key was given.
     KeyMissing,
+    /// The store has encrypted data, and the command would add plaintext.
+    EncryptionRequired,
     /// A disk or the store is full, or a quota is reached.
     NoSpace,
     /// The target of a mirror can't become equal to its source.

@@ -1,8 +1,7 @@
 //! Transfers a snapshot to and from the object store as a sequence of checksummed parts.
 
 use std::fs::File;
-use std::io::Write;
-use std::path::Path;
+use std::io::{Seek, Write};
 
 use object_store::ObjectStore;
 use quorate_format::hex;
@@ -63,10 +62,10 @@ pub async fn upload(
     store: &dyn ObjectStore,
     id: &str,
     attempt: &str,
-    file: &Path,
+    mut file: File,
     encoding: &Encoding,
 ) -> Result<Uploaded, Error> {
-    let file = File::open(file).map_err(Error::Read)?;
+    file.rewind().map_err(Error::Read)?;
     let (writer, mut receiver) = codec::parts();
     let encoding = encoding.clone();
     let encoder = tokio::task::spawn_blocking(move || {
@@ -203,7 +202,7 @@ pub(crate) mod tests {
         let store = InMemory::new();
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(database).unwrap();
-        let uploaded = upload(&store, ID, "attempt", file.path(), encoding).await.unwrap();
+        let uploaded = upload(&store, ID, "attempt", file.reopen().unwrap(), encoding).await.unwrap();
         let manifest = manifest(ID, uploaded, encoding);
         (store, manifest)
     }
@@ -291,7 +290,7 @@ pub(crate) mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), [1; 4096]).unwrap();
         let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
-        let error = upload(&store, ID, "attempt", file.path(), &encoding).await.map(drop).unwrap_err();
+        let error = upload(&store, ID, "attempt", file.reopen().unwrap(), &encoding).await.map(drop).unwrap_err();
         assert_eq!(error.reason(), Reason::BackupExists);
     }
 }

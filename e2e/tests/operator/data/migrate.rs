@@ -109,7 +109,6 @@ pub async fn migration_from_etcd_under_load_loses_no_data(env: &mut OperatorEnv)
     let done = env.until("new", "the cut", |status| status["migration"]["phase"] == "Done").await.unwrap();
     println!("cut over {:?} after the last write", stopped.elapsed());
     let migration = &done["status"]["migration"];
-    assert!(migration["message"].as_str().unwrap().contains(r#"user "late" exists only in the source"#), "{done:#}");
     let (revision, reported) = (migration["revision"].as_i64().unwrap(), migration["hashKv"].as_i64().unwrap());
     for name in ["old", "new"] {
         assert_eq!(hash(env, name, revision).await, [reported; 3], "{name} at {revision}");
@@ -121,6 +120,7 @@ pub async fn migration_from_etcd_under_load_loses_no_data(env: &mut OperatorEnv)
     assert_eq!(newest.trim(), last.to_string());
     let leased = etcdctl_in(env, "new", &["lease", "timetolive", &lease, "--keys"]).await;
     assert!(leased.contains("leased"), "{leased}");
+    assert_eq!(etcdctl_in(env, "new", &["user", "list"]).await, "app\nlate\nroot\n");
     assert_eq!(etcdctl_in(env, "new", &["--user=app:one", "put", "after", "the cut"]).await, "OK\n");
     wait::slowly_until("the deletion of the mirror", CONVERGE_TIMEOUT, async || {
         let left = env.kubernetes.api().expect(Method::GET, &env.path("deployments"), None).await?;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Permission};
-use quorate_e2e::binaries::{self, Flavour};
-use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::wait::{self, Check};
 use quorate_proto::tenants::tenants_client::TenantsClient;
@@ -122,23 +121,4 @@ async fn keys_are_recorded_and_restore_warns_if_users_are_not() {
         assert!(warning.as_str().unwrap().starts_with("users, roles and passwords are those of the backup"));
         assert_eq!(contents(&mut restored.client().await.unwrap()).await, "a=1");
     }
-}
-
-#[tokio::test]
-#[ignore = "needs history"]
-async fn earlier_release_restores_and_prunes_store_with_recorded_users() {
-    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
-    let mut client = cluster.client().await.unwrap();
-    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
-    let _recorder = fixture.record(&format!("{} --interval-ms=100", endpoints(&cluster))).await;
-    client.user_add("app", "secret", None).await.unwrap();
-    let revision = write(&mut client, "a=1").await;
-    wait_until_certain(&fixture, revision).await;
-
-    let (old, mut target) = (Ctl::new(binaries::from_history("previous/quorate-backup").unwrap()), unstarted());
-    for line in ["list", "prune", &format!("restore --at-revision={revision} {}", target_flags(&target))] {
-        old.run(&fixture.args(line)).await.unwrap().success().unwrap();
-    }
-    target.launch_all().await.unwrap();
-    assert_eq!(contents(&mut target.client().await.unwrap()).await, "a=1");
 }

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use super::undo::endpoints;
 
-const RECIPIENT: &str = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
+pub(super) const RECIPIENT: &str = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
 pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `quorate-backup` with an empty backup store in a temporary directory.
@@ -36,7 +36,7 @@ impl Fixture {
     }
 
     /// Runs all later commands through `wrapper`, such as strace.
-    fn wrap(&mut self, wrapper: &str, arguments: &[&str]) {
+    pub(super) fn wrap(&mut self, wrapper: &str, arguments: &[&str]) {
         let cli = arguments.iter().fold(Ctl::new(wrapper.into()), |cli, argument| cli.argument(*argument));
         self.cli = cli.argument(binaries::backup().unwrap().to_str().unwrap());
     }
@@ -95,7 +95,7 @@ impl Fixture {
     }
 }
 
-/// Returns the flags that identify a cluster, in the syntax that every release accepts.
+/// Returns the flags that identify a cluster.
 async fn source_flags(cluster: &Cluster) -> String {
     let id = cluster.members()[0].status().await.unwrap().header().unwrap().cluster_id();
     let urls: Vec<String> = cluster.members().iter().map(|member| member.client_url()).collect();
@@ -113,7 +113,7 @@ pub(super) fn target_flags(cluster: &Cluster) -> String {
     )
 }
 
-async fn start_member() -> Cluster {
+pub(super) async fn start_member() -> Cluster {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     put(&cluster).await;
     cluster
@@ -123,12 +123,12 @@ pub(super) fn unstarted() -> Cluster {
     Cluster::builder(Flavour::under_test(), 1).prepare().unwrap()
 }
 
-async fn put(cluster: &Cluster) -> i64 {
+pub(super) async fn put(cluster: &Cluster) -> i64 {
     cluster.client().await.unwrap().put("key", "value", None).await.unwrap().header().unwrap().revision()
 }
 
 /// Returns a fixture whose store has one backup of the cluster, with the ID `first`.
-async fn with_backup(cluster: &Cluster) -> Fixture {
+pub(super) async fn with_backup(cluster: &Cluster) -> Fixture {
     let fixture = Fixture::new();
     fixture.succeeds(&format!("take --id=first --spool=@ {}", source_flags(cluster).await)).await;
     fixture
@@ -138,21 +138,19 @@ async fn with_backup(cluster: &Cluster) -> Fixture {
 async fn repeated_take_succeeds_only_for_same_backup() {
     let (cluster, other) = (start_member().await, start_member().await);
     let fixture = with_backup(&cluster).await;
-    let long = async |cluster| format!("take --id=first --spool=@ {}", source_flags(cluster).await);
     let short = |cluster| format!("take --id=first {}", endpoints(cluster));
     assert_eq!(fixture.succeeds(&short(&cluster)).await["existed"], true);
-    put(&cluster).await;
-    for same in [long(&cluster).await, short(&cluster) + " --idempotent"] {
-        let report = fixture.succeeds(&same).await;
-        assert!(report["existed"] == true && report["backup"]["revision"] == 2, "{report}");
+    for different in ["--series=weekly", RECIPIENT] {
+        fixture.fails(&format!("{} {different}", short(&cluster)), "BackupExists").await;
     }
+    put(&cluster).await;
+    let report = fixture.succeeds(&(short(&cluster) + " --idempotent")).await;
+    assert!(report["existed"] == true && report["backup"]["revision"] == 2, "{report}");
     for different in [
         short(&cluster),
+        format!("take --id=first --spool=@ {}", source_flags(&cluster).await),
         short(&other),
         short(&other) + " --idempotent",
-        long(&other).await,
-        long(&cluster).await + " --series=weekly",
-        long(&cluster).await + " " + RECIPIENT,
     ] {
         fixture.fails(&different, "BackupExists").await;
     }
@@ -168,24 +166,21 @@ async fn repeated_delete_succeeds_and_warns_unless_idempotent() {
 }
 
 #[tokio::test]
-async fn missing_store_is_created_only_with_create_store_or_in_long_form() {
-    const WARNING: &str = "created the store's directory";
+async fn missing_store_is_accepted_only_by_a_flag() {
     let (cluster, fixture, port) = (start_member().await, Fixture::new(), Port::reserve().unwrap());
     let source = source_flags(&cluster).await;
-    let remove_store = || std::fs::remove_dir_all(fixture.path("store")).unwrap();
-    remove_store();
-    let take = format!("take --id=first {source}");
-    for line in [&take, "list", "prune", "delete --id=first", &format!("record {source}")] {
+    std::fs::remove_dir(fixture.path("store")).unwrap();
+    let take = format!("take --id=first --spool=@ {source}");
+    let restore = format!("restore --latest --allow-empty {}", target_flags(&unstarted()));
+    for line in [&take, "prune", &format!("record {source} --listen={}", port.address())] {
         fixture.fails(line, "StoreMissing").await;
     }
-    for (flag, warns) in [("--create-store", false), ("--spool=@", true)] {
-        let output = fixture.cli.run(&fixture.args(&format!("{take} {flag}"))).await.unwrap();
-        assert!(output.code == 0 && output.stderr.contains(WARNING) == warns, "{output:?}");
-        remove_store();
+    for line in ["list", "delete --id=first", &restore] {
+        fixture.fails(line, "StoreMissing").await;
+        fixture.succeeds(&format!("{line} --allow-missing-store")).await;
     }
-    let mut recorder = fixture.start_recorder(&format!("{source} --listen={}", port.address()));
-    recorder.wait_for_log(WARNING).await.unwrap();
-    assert!(fixture.path("store").is_dir());
+    assert!(!fixture.path("store").exists());
+    fixture.succeeds(&format!("{take} --create-store")).await;
 }
 
 #[tokio::test]
@@ -227,61 +222,15 @@ async fn start_script_repeats_its_restore_or_copy_after_source_is_gone() {
 }
 
 #[tokio::test]
-#[ignore = "needs history"]
-async fn start_script_recognizes_member_that_release_90d04af5_restored() {
-    let (fixture, mut target) = (with_backup(&start_member().await).await, unstarted());
-    let restore = format!("restore {}", target_flags(&target));
-    let old = Ctl::new(binaries::from_history("previous/quorate-backup").unwrap());
-    old.run(&fixture.args(&restore)).await.unwrap().success().unwrap();
-    for server in [binaries::from_history("previous/etcd"), Flavour::Quorate.etcd()] {
-        target.member(0).set_binary(&server.unwrap());
-        target.launch_all().await.unwrap();
-        target.member(0).terminate().await.unwrap();
-        assert!(fixture.succeeds(&restore).await["untouched"].is_string());
-    }
-}
-
-#[tokio::test]
-async fn repeated_restore_fails_for_newer_backup_of_unknown_source_and_for_lost_store() {
+async fn repeated_restore_fails_for_lost_store_and_for_unknown_source() {
     let (fixture, mut target) = (with_backup(&start_member().await).await, unstarted());
     let (restore, member_dir) =
         (format!("restore {}", target_flags(&target)), target.member(0).data_dir().join("member"));
     fixture.succeeds(&restore).await;
-    // As after a restore by release 0.1.2.
+    std::fs::remove_file(member_dir.join("snap/db")).unwrap();
+    assert!(fixture.fails(&restore, "MemberExists").await.contains("lost its store"));
     std::fs::remove_file(member_dir.join("restored-from")).unwrap();
-    target.launch_all().await.unwrap();
-    fixture.succeeds(&format!("take --id=newer {}", endpoints(&target))).await;
-    target.kill_all().unwrap();
-
-    fixture.fails(&format!("{restore} --id=newer"), "MemberExists").await;
-    assert!(fixture.succeeds(&format!("{restore} --id=first")).await["warning"].is_string());
-    std::fs::remove_dir_all(member_dir.join("store")).unwrap();
-    fixture.fails(&format!("{restore} --id=first"), "MemberExists").await;
-}
-
-#[tokio::test]
-async fn repeated_restore_of_unknown_source_fails_for_older_backup_while_database_is_kept() {
-    let cluster = start_member().await;
-    let fixture = with_backup(&cluster).await;
-    put(&cluster).await;
-    fixture.succeeds(&format!("take --id=second {}", endpoints(&cluster))).await;
-    for bump in ["", "--bump-revision=100 --mark-compacted"] {
-        let mut target = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
-        let member_dir = target.member(0).data_dir().join("member");
-        let [older, same] = ["first", "second"].map(|id| format!("restore --id={id} {bump} {}", target_flags(&target)));
-        fixture.succeeds(&same).await;
-        // As after a restore by release 0.1.2.
-        std::fs::remove_file(member_dir.join("restored-from")).unwrap();
-        fixture.fails(&older, "MemberExists").await;
-
-        target.launch_all().await.unwrap();
-        put(&target).await;
-        target.kill_all().unwrap();
-        fixture.fails(&older, "MemberExists").await;
-        fixture.succeeds(&same).await;
-        std::fs::remove_file(member_dir.join("snap/db.before-import")).unwrap();
-        assert!(fixture.succeeds(&older).await["warning"].is_string());
-    }
+    assert!(fixture.fails(&restore, "MemberExists").await.contains("--idempotent"));
 }
 
 #[tokio::test]
@@ -316,38 +265,13 @@ async fn repeated_take_fails_if_backup_lacks_its_parts() {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
-async fn backup_commands_run_by_released_operator_are_idempotent() {
-    let (cluster, mut fixture) = (start_member().await, Fixture::new());
-    // Mount a private /dev for /dev/termination-log.
-    fixture
-        .wrap("unshare", &["--map-root-user", "--mount", "sh", "-c", r#"mount -t tmpfs none /dev && exec "$0" "$@""#]);
-    let report = "--report=/dev/termination-log";
-    let delete = format!("delete --id=20261128T050000Z-4f3a9c1e {report}");
-    let flags = format!("--series=nightly {} --spool=@ --compression=zstd --keep-last=1", source_flags(&cluster).await);
-    let take = format!("take --id=20261128T050000Z-4f3a9c1e {flags} --keep-for=30d {report}");
-    for first in [&delete, &take] {
-        std::fs::remove_dir(fixture.path("store")).unwrap();
-        fixture.succeeds(first).await;
-    }
-    put(&cluster).await;
-    let repeated = fixture.succeeds(&take).await;
-    assert_eq!((&repeated["backup"]["revision"], &repeated["catalogue"]["count"]), (&json!(2), &json!(1)));
-
-    let copy = format!("copy --endpoints={}", cluster.members()[0].client_url());
-    for command in ["restore --bump-revision=1000 --mark-compacted --refuse-authentication", &copy] {
-        let target = unstarted();
-        let line = format!("{command} {} {report}", target_flags(&target));
-        // Repeat the restore command as it runs under the operator: in the restore Job, in a retry of the Job, and in
-        // the member's init container before and after its first start. Only the first run may write the data
-        // directory.
-        for (state, result) in [("", "restored"), ("", "untouched"), ("new", "untouched"), ("existing", "untouched")] {
-            fixture.cli = fixture.cli.variable("QUORATE_MEMBER_STATE", state);
-            assert!(fixture.succeeds(&line).await.get(result).is_some(), "{line} in the state {state:?}");
-        }
-    }
-    for _ in 0..2 {
-        fixture.succeeds(&delete).await;
+async fn member_that_has_run_before_is_not_restored() {
+    let (fixture, target) = (with_backup(&start_member().await).await, unstarted());
+    // An empty state is what a pod without the annotation gets.
+    let flags = target_flags(&target) + " --idempotent";
+    for (state, result) in [("existing", "untouched"), ("", "restored"), ("new", "untouched")] {
+        let report = fixture.succeeds(&format!("restore {flags} --member-state={state}")).await;
+        assert!(report.get(result).is_some(), "{state}: {report}");
     }
 }
 
@@ -406,7 +330,7 @@ async fn take_after_quorum_loss_requires_allow_no_quorum() {
 }
 
 #[tokio::test]
-async fn pitr_recorder_flushes_buffered_changes_when_cluster_goes_down() {
+async fn pitr_recorder_flushes_buffered_changes_and_ttls_when_cluster_goes_down() {
     let mut cluster = start_member().await;
     let (fixture, port) = (with_backup(&cluster).await, Port::reserve().unwrap());
     let flags = format!("{} --interval-ms=3600000 --listen={}", source_flags(&cluster).await, port.address());
@@ -414,6 +338,13 @@ async fn pitr_recorder_flushes_buffered_changes_when_cluster_goes_down() {
     let mut client = cluster.client().await.unwrap();
     let lease = client.lease_grant(1000, None).await.unwrap().id();
     client.put("leased", "value", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+    wait::until("the recorder's request for the TTL", WAIT_TIMEOUT, async || {
+        let (_, metrics) = cluster.members()[0].get("/metrics").await?;
+        let is_lookup = |line: &str| line.contains("LeaseTimeToLive") && line.contains("OK") && !line.ends_with(" 0");
+        Ok(if metrics.lines().any(is_lookup) { Check::Ready(()) } else { Check::Pending("none".into()) })
+    })
+    .await
+    .unwrap();
     let revision = put(&cluster).await;
     let has_received = async || {
         let status = Ctl::new("curl".into()).run(&["--silent", &format!("{}/status", port.url())]).await?.stdout;
@@ -426,6 +357,11 @@ async fn pitr_recorder_flushes_buffered_changes_when_cluster_goes_down() {
     wait::until("the recorder's revision", WAIT_TIMEOUT, has_received).await.unwrap();
     cluster.kill_all().unwrap();
     fixture.wait_for_verify(&format!("--at-revision={revision}")).await;
+
+    let mut target = unstarted();
+    fixture.succeeds(&format!("restore --at-revision={revision} {}", target_flags(&target))).await;
+    target.launch_all().await.unwrap();
+    assert_eq!(target.client().await.unwrap().lease_time_to_live(lease, None).await.unwrap().granted_ttl(), 1000);
 }
 
 #[tokio::test]

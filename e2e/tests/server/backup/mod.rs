@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod buckets;
 pub(crate) mod cli;
 pub(crate) mod latest;
+pub(crate) mod leaks;
 pub(crate) mod mirror;
 pub(crate) mod policy;
 pub(crate) mod rollback;

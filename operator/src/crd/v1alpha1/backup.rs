@@ -60,7 +60,7 @@ pub struct EtcdBackupSpec {
     #[serde(default)]
     pub worker: Worker,
 
-    /// Timeout for the backup including retries, in seconds.
+    /// Timeout for the backup including retries, in seconds. Five minutes are added for each GiB of the database.
     #[serde(default = "deadline")]
     #[schemars(range(min = 10, max = 604_800))]
     pub deadline_seconds: i64,

@@ -89,7 +89,7 @@ pub struct EtcdBackupScheduleSpec {
     #[serde(default)]
     pub worker: Worker,
 
-    /// Timeout for each backup including retries, in seconds.
+    /// Timeout for each backup including retries, in seconds. Five minutes are added for each GiB of the database.
     #[serde(default = "deadline")]
     #[schemars(range(min = 10, max = 604_800))]
     pub deadline_seconds: i64,

@@ -10,12 +10,14 @@ use kube::ResourceExt;
 
 use super::worker::{self, BackupCommand};
 use super::{job, origin};
+use crate::crd::auth::ROOT;
 use crate::crd::label;
 use crate::crd::schedule::Recorder;
 use crate::crd::store::Worker;
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember};
+use crate::desired::auth::RootAccess;
 use crate::desired::pod::probe;
-use crate::desired::{database, name, owned_by};
+use crate::desired::{database, name, owned_by, quantity, volume};
 
 /// Port on which the PITR recorder and the migration mirror serve their status.
 pub const STATUS_PORT: u16 = 8081;
@@ -44,18 +46,15 @@ pub fn recorder(
     image: &str,
 ) -> Deployment {
     let spec = &schedule.spec;
-    let namespace = schedule.namespace().unwrap_or_default();
     let mut command = BackupCommand::new("record");
     job::add_lineage(&mut command, lineage);
     command.flag("endpoints", name::client_endpoint(cluster));
     job::add_credentials(&mut command, cluster, "");
-    command.store(&spec.store, &namespace, &spec.cluster_name);
-    command.recipients(spec.encryption.as_ref());
-    command.identity(spec.encryption.as_ref());
+    command.destination(&spec.store, spec.encryption.as_ref(), cluster);
     command.flag("interval-ms", recorder.interval_ms);
-    // Password hashes come from snapshots. Recorders of earlier releases reject `--spool`.
+    // Password hashes come from snapshots.
     command.spool(&spec.worker, newest.and_then(database::backup_bytes).unwrap_or_default());
-    command.variable("TMPDIR", worker::SPOOL_DIR.to_owned());
+    command.flag("spool", worker::SPOOL_DIR);
     let labels = worker::labels(label::SCHEDULE, &schedule.name_any());
     deployment(command, &spec.worker, owned_by(schedule, recorder_name(&schedule.name_any()), labels), image)
 }
@@ -72,6 +71,13 @@ pub fn mirror(cluster: &EtcdCluster, source: &origin::SourceEtcd, to: &EtcdMembe
     origin::add_source_etcd(&mut command, source, "from", "from-");
     command.flag("to", name::client_url(cluster, to));
     job::add_credentials(&mut command, cluster, "to-");
+    if matches!(RootAccess::of(cluster), RootAccess::Password { .. }) {
+        // The copy has given it the password with which the operator logs in.
+        command.flag("keep-user", ROOT);
+    }
+    // Password hashes come from snapshots.
+    command.spool(&source.spec.worker, quantity::bytes(&volume::size(cluster)).unwrap_or_default());
+    command.flag("spool", worker::SPOOL_DIR);
     let name = mirror_name(&cluster.name_any());
     command.secret("token", &name, TOKEN_DIR);
     command.flag("token-file", format!("{TOKEN_DIR}/{TOKEN_KEY}"));

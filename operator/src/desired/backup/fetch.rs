@@ -9,11 +9,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
 use super::origin::BootstrapSource;
-use super::worker::{BackupCommand, CONTAINER};
+use super::worker::{self, BackupCommand, CONTAINER};
 use crate::crd::label;
 use crate::crd::store::Worker;
 use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::member;
+use crate::desired::pod::restricted;
 
 /// Prefix of the operator's own annotations.
 const ANNOTATION_PREFIX: &str = "quorate.io/";
@@ -26,6 +27,11 @@ pub fn add_init_container(pod: &mut Pod, command: BackupCommand, worker: Worker,
     insert_missing(pod.annotations_mut(), worker.annotations);
     let spec = pod.spec.get_or_insert_default();
     spec.init_containers.get_or_insert_default().push(container);
+    let has_volume_store = command.volumes.iter().any(|volume| volume.persistent_volume_claim.is_some());
+    if has_volume_store && worker::has_other_user(spec.security_context.as_ref()) {
+        let groups = &mut spec.security_context.get_or_insert_default().supplemental_groups;
+        groups.get_or_insert_default().extend(restricted().run_as_group);
+    }
     spec.volumes.get_or_insert_default().extend(command.volumes);
     spec.image_pull_secrets.get_or_insert_default().extend(worker.image_pull_secrets);
     spec.service_account_name = worker.service_account_name.or(spec.service_account_name.take());

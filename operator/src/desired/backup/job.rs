@@ -90,18 +90,17 @@ pub fn take(
     image: &str,
 ) -> Job {
     let spec = &backup.spec;
-    let namespace = backup.namespace().unwrap_or_default();
     let mut command = BackupCommand::new("take");
     command.flag("id", id(backup));
+    // A Job is repeated if its result was lost.
+    command.switch("idempotent");
     // Tag the backup with its schedule: schedules can share a store, and each has its own retention policy.
     if let Some(schedule) = backup.labels().get(label::SCHEDULE) {
         command.flag("series", schedule);
     }
     add_lineage(&mut command, lineage);
     add_endpoints(&mut command, cluster, members);
-    command.store(&spec.store, &namespace, &spec.cluster_name);
-    command.recipients(spec.encryption.as_ref());
-    command.identity(spec.encryption.as_ref());
+    command.destination(&spec.store, spec.encryption.as_ref(), cluster);
     command.spool(&spec.worker, database::snapshot_bytes(cluster));
     command.flag("spool", worker::SPOOL_DIR);
     command.flag("compression", if spec.compression == Compression::Zstd { "zstd" } else { "none" });
@@ -110,7 +109,9 @@ pub fn take(
         keep_for.iter().for_each(|time| command.flag("keep-for", time));
     }
     let metadata = job_metadata(backup, backup_job_name(&backup.name_any()), label::BACKUP);
-    job(command, &spec.worker, metadata, image, spec.retries, spec.deadline_seconds)
+    let bytes = database::bytes(cluster);
+    let deadline_seconds = spec.deadline_seconds + database::extra_seconds(bytes);
+    job(command, &BackupCommand::reserve_spool(&spec.worker, bytes), metadata, image, spec.retries, deadline_seconds)
 }
 
 /// Returns the Job that deletes a backup's data from the store.
@@ -122,6 +123,9 @@ pub fn delete(backup: &EtcdBackup, image: &str) -> Job {
     // as Velero recreates the object.
     command.flag("id", backup.status.as_ref().and_then(|status| status.id.clone()).unwrap_or_else(|| id(backup)));
     command.store(&spec.store, &namespace, &spec.cluster_name);
+    // The backup may have failed before it wrote anything.
+    command.switch("idempotent");
+    command.switch("allow-missing-store");
     let metadata = job_metadata(backup, delete_job_name(&backup.name_any()), label::BACKUP);
     job(command, &spec.worker, metadata, image, spec.retries, DELETE_DEADLINE_SECONDS)
 }
@@ -205,8 +209,7 @@ pub fn undo(
     command.flag("expired-leases", if spec.expired_leases == ExpiredLeases::Detach { "detach" } else { "skip" });
     if spec.live_leases == LiveLeases::Overwrite {
         command.flag("live-leases", "overwrite");
-    } else if previewed.is_some_and(|previewed| previewed.leased.is_some()) {
-        // A worker image of release 0.1.2 lacks both that count and this flag.
+    } else if previewed.is_some() {
         command.flag("live-leases", "keep");
     }
     command.arguments.extend(spec.delete_added.then(|| "--delete-added".to_owned()));
@@ -270,4 +273,65 @@ pub fn candidates(members: Vec<EtcdMember>, cluster: &EtcdCluster) -> Vec<EtcdMe
         .collect();
     members.sort_by_key(|record| (record.metadata.creation_timestamp.as_ref().map(|time| time.0), record.name_any()));
     members
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::PodSpec;
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn cluster(spec: Value, database_size: &str) -> EtcdCluster {
+        from_value(json!({"metadata": {"name": "a"}, "spec": spec, "status": {"databaseSize": database_size}})).unwrap()
+    }
+
+    fn backup(encryption: Value) -> EtcdBackup {
+        let spec = json!({"clusterName": "a", "store": {"volume": {"claimName": "c"}}, "encryption": encryption});
+        EtcdBackup::new("b", from_value(spec).unwrap())
+    }
+
+    fn pod_of(job: Job) -> PodSpec {
+        job.spec.unwrap().template.spec.unwrap()
+    }
+
+    fn switches(pod: &PodSpec) -> String {
+        let arguments = pod.containers[0].args.iter().flatten();
+        arguments.filter(|argument| !argument.contains('=')).cloned().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn jobs_state_what_they_accept() {
+        let cluster = cluster(json!({}), "1Mi");
+        let take = |encryption| switches(&pod_of(take(&backup(encryption), &cluster, (1, None), &[], None, "i")));
+        assert_eq!(take(json!({"identitySecret": "s"})), "take --idempotent --create-store");
+        assert_eq!(take(json!({"allowPlaintext": true})), "take --idempotent --create-store --allow-plaintext");
+        let deletion = pod_of(delete(&backup(Value::Null), "i"));
+        assert_eq!(switches(&deletion), "delete --idempotent --allow-missing-store");
+    }
+
+    #[test]
+    fn members_with_another_user_read_volume_store_through_its_group() {
+        for (context, groups) in [(Value::Null, None), (json!({"runAsUser": 1000}), Some(vec![65532]))] {
+            let cluster = cluster(json!({"podTemplate": {"securityContext": context}}), "1Mi");
+            let taking = pod_of(take(&backup(Value::Null), &cluster, (1, None), &[], None, "i"));
+            assert_eq!(switches(&taking).contains("--group-readable"), groups.is_some());
+
+            let spec = json!({"clusterName": "a", "origin": {"store": {"volume": {"claimName": "c"}}}});
+            let restore = EtcdRestore::new("r", from_value(spec).unwrap());
+            let source = RestoreSource::from_origin(restore.spec.origin.as_ref().unwrap(), &cluster, None).unwrap();
+            let fetching = pod_of(fetch(&restore, &cluster, &member::first_for_restore(&cluster, "u"), source, "i"));
+            assert_eq!(fetching.security_context.unwrap().supplemental_groups, groups);
+        }
+    }
+
+    #[test]
+    fn deadline_and_spool_grow_with_the_database() {
+        for (size, seconds, request) in [("900Mi", 3600, Value::Null), ("20Gi", 9600, json!("20Gi"))] {
+            let job = json!(take(&backup(Value::Null), &cluster(json!({}), size), (1, None), &[], None, "i"));
+            assert_eq!(job["spec"]["activeDeadlineSeconds"], seconds);
+            let resources = &job["spec"]["template"]["spec"]["containers"][0]["resources"];
+            assert_eq!(resources["requests"]["ephemeral-storage"], request);
+        }
+    }
 }

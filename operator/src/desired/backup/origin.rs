@@ -15,6 +15,8 @@ use crate::desired::database;
 use crate::desired::pod::{DATA_MOUNT, cluster_state_env};
 
 const SOURCE_TLS_DIR: &str = "/etc/quorate/other-tls";
+/// The kubelet expands it in the arguments, at each start of the container.
+const STATE_VARIABLE: &str = "QUORATE_MEMBER_STATE";
 
 /// Location of a backup, and the PITR target.
 #[derive(Clone, Debug, PartialEq)]
@@ -210,6 +212,10 @@ pub fn fetch_command(
             let mut command = BackupCommand::new("restore");
             source.add_store_args(&mut command);
             source.add_selection_args(&mut command);
+            if source.allows_empty {
+                // Kubernetes guarantees that a volume is mounted, and only the first backup creates the directory.
+                command.switch("allow-missing-store");
+            }
             if source.bump_revision > 0 {
                 command.flag("bump-revision", source.bump_revision);
                 source.bumped_before.iter().for_each(|revision| command.flag("bump-above", revision));
@@ -236,7 +242,10 @@ pub fn fetch_command(
     command.flag("initial-cluster-token", &member.spec.token);
     command.flag("initial-advertise-peer-urls", &member.spec.peer_url);
     command.flag("report", worker::TERMINATION_LOG);
-    command.environment.push(cluster_state_env("QUORATE_MEMBER_STATE"));
+    // The command runs again in a retry, in the member's init container, and after a reboot of the node.
+    command.switch("idempotent");
+    command.environment.push(cluster_state_env(STATE_VARIABLE));
+    command.flag("member-state", format!("$({STATE_VARIABLE})"));
     let mount = VolumeMount { name: "data".to_owned(), mount_path: DATA_MOUNT.to_owned(), ..VolumeMount::default() };
     command.mounts.push(mount);
     // Users may delete the download's credential Secrets once the data is fetched. A node reboot reruns this init

@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, EphemeralVolumeSource, KeyToPath, PersistentVolumeClaimSpec,
-    PersistentVolumeClaimTemplate, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, SecretKeySelector,
-    SecretVolumeSource, Volume, VolumeMount, VolumeResourceRequirements,
+    PersistentVolumeClaimTemplate, PersistentVolumeClaimVolumeSource, PodSecurityContext, PodSpec, PodTemplateSpec,
+    SecretKeySelector, SecretVolumeSource, Volume, VolumeMount, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
 
 use crate::crd::auth::PASSWORD;
 use crate::crd::label;
 use crate::crd::store::{Encryption, S3, Store, Worker};
+use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::pod::{restricted, unprivileged, variable};
 use crate::desired::quantity;
 
@@ -54,6 +56,30 @@ impl BackupCommand {
 
     pub fn flag(&mut self, flag: &str, value: impl std::fmt::Display) {
         self.arguments.push(format!("--{flag}={value}"));
+    }
+
+    /// Adds a flag without a value.
+    pub fn switch(&mut self, flag: &str) {
+        self.arguments.push(format!("--{flag}"));
+    }
+
+    /// Adds the flags of a command that writes backups or changes of `cluster`.
+    pub fn destination(&mut self, store: &Store, encryption: Option<&Encryption>, cluster: &EtcdCluster) {
+        self.store(store, &cluster.namespace().unwrap_or_default(), &cluster.name_any());
+        if store.volume.is_some() {
+            // Kubernetes guarantees that the volume is mounted.
+            self.switch("create-store");
+            if has_other_user(cluster.spec.pod_template.security_context.as_ref()) {
+                self.switch("group-readable");
+            }
+        }
+        for recipient in encryption.into_iter().flat_map(|encryption| &encryption.recipients) {
+            self.flag("recipient", recipient);
+        }
+        if encryption.is_some_and(|encryption| encryption.allow_plaintext == Some(true)) {
+            self.switch("allow-plaintext");
+        }
+        self.identity(encryption);
     }
 
     /// Adds the URL of the store and its credentials.
@@ -116,13 +142,6 @@ impl BackupCommand {
         }
     }
 
-    /// Adds the public keys with which new backups are encrypted.
-    pub fn recipients(&mut self, encryption: Option<&Encryption>) {
-        for recipient in encryption.into_iter().flat_map(|encryption| &encryption.recipients) {
-            self.flag("recipient", recipient);
-        }
-    }
-
     /// Adds the private key that decrypts backups.
     pub fn identity(&mut self, encryption: Option<&Encryption>) {
         if let Some(secret) = encryption.and_then(|encryption| encryption.identity_secret.as_ref()) {
@@ -156,6 +175,20 @@ impl BackupCommand {
             }
         };
         self.volume("spool", source, SPOOL_DIR, false);
+    }
+
+    /// Returns the `worker` with a request for the node's disk, if a large snapshot is spooled there. Otherwise the pod
+    /// could get a node without the space.
+    pub fn reserve_spool(worker: &Worker, bytes: f64) -> Worker {
+        const RESOURCE: &str = "ephemeral-storage";
+        const MIN_BYTES: f64 = (1_u64 << 30) as f64;
+        let mut worker = worker.clone();
+        let has_limit = worker.resources.limits.as_ref().is_some_and(|limits| limits.contains_key(RESOURCE));
+        if bytes >= MIN_BYTES && worker.spool_class.is_none() && !has_limit {
+            let requests = worker.resources.requests.get_or_insert_default();
+            requests.entry(RESOURCE.to_owned()).or_insert(quantity::from_bytes(bytes));
+        }
+        worker
     }
 
     /// Mounts the files of a Secret.
@@ -268,6 +301,13 @@ impl BackupCommand {
             }),
         }
     }
+}
+
+/// Returns whether members with this security context run as another user than the backup pods. A restore runs as
+/// the members' user, and then reads a volume store through the backup pods' group. `fsGroup` alone would do that only
+/// on some kinds of volumes.
+pub(super) fn has_other_user(members: Option<&PodSecurityContext>) -> bool {
+    members.is_some_and(|context| context.run_as_user.is_some() && context.run_as_user != restricted().run_as_user)
 }
 
 /// Returns a power of two, so that the recorder rarely restarts for a new size. The margin is for the file system, for

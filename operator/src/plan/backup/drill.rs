@@ -11,6 +11,7 @@ use crate::crd::backup;
 use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
 use crate::desired::backup::drill;
+use crate::desired::database;
 
 /// A running drill is polled, because changes to its temporary cluster don't trigger a reconcile of the schedule.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -48,7 +49,8 @@ pub fn next(observed: &ObservedDrill<'_>) -> DrillDecision {
     let Some(spec) = observed.schedule.spec.rehearsal.as_ref().filter(|_| !observed.schedule.spec.suspend) else {
         return DrillDecision { delete: observed.drill_cluster.is_some(), status, ..DrillDecision::default() };
     };
-    let timeout = SignedDuration::from_secs(spec.deadline_seconds);
+    let bytes = observed.backup.and_then(database::backup_bytes).unwrap_or_default();
+    let timeout = SignedDuration::from_secs(spec.deadline_seconds + database::extra_seconds(bytes));
     match status {
         Some(status) if status.phase == RehearsalPhase::Running => run(observed, status, timeout),
         // The cluster of the last restore drill has to be deleted first.

@@ -37,10 +37,13 @@ pub fn deadline(schedule: &EtcdBackupSchedule, status: &EtcdBackupScheduleStatus
     let Some(due) = (if is_immediate { Some(created) } else { next_due(schedule, since) }) else { return since };
     let is_pending = status.consecutive_failures == 0 && status.phase != Some(Phase::Suspended);
     let after = |time: Timestamp, duration| time.saturating_add(duration).unwrap_or(time);
-    let backup = if is_pending { after(due, SignedDuration::from_secs(spec.deadline_seconds)) } else { due };
+    // The backup of a large database may take longer than `deadlineSeconds`.
+    let usual_seconds = status.last_success.as_ref().map_or(0, |success| success.duration_seconds);
+    let backup_time = SignedDuration::from_secs(spec.deadline_seconds.max(usual_seconds.saturating_mul(2)));
+    let backup = if is_pending { after(due, backup_time) } else { due };
     if let Some(needed) = &status.backup_needed_since {
         let may_take_long = last.is_none() || spec.recorder.is_none() || status.phase == Some(Phase::Running);
-        let allowed = if may_take_long { SignedDuration::from_secs(spec.deadline_seconds) } else { RECORDER_TOLERANCE };
+        let allowed = if may_take_long { backup_time } else { RECORDER_TOLERANCE };
         return backup.min(after(needed.0, allowed));
     }
     // Without a recovery point, only the backup has a deadline.
@@ -111,6 +114,8 @@ mod tests {
     fn deadline_follows_from_schedule_and_results() {
         let (backed_up, recorded) = (success("2026-11-28T05:00:20Z"), "2026-11-28T05:10:00Z");
         let recording = json!({"lastSuccess": backed_up, "recoveryPoint": recorded});
+        let mut slow = backed_up.clone();
+        slow["durationSeconds"] = json!(3000);
         let mut starting = recording.clone();
         starting["conditions"] = json!([{"type": RECORDING, "status": "Unknown", "reason": "Starting", "message": "",
             "lastTransitionTime": "2026-11-28T05:40:00Z"}]);
@@ -121,6 +126,7 @@ mod tests {
             (json!({}), json!({"backupNeededSince": "2026-11-28T04:31:00Z"}), "05:31:00"),
             (json!({"schedule": "61 * * * *"}), json!({}), "04:30:00"),
             (json!({}), json!({"lastSuccess": backed_up}), "07:00:00"),
+            (json!({}), json!({"lastSuccess": slow}), "07:40:00"),
             (
                 json!({}),
                 json!({"lastSuccess": backed_up, "recoveryPoint": recorded, "consecutiveFailures": 1}),

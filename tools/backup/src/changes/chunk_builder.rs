@@ -269,6 +269,22 @@ impl ChunkBuilder {
         self.unknown_leases.iter().copied().collect()
     }
 
+    pub fn has_unknown_leases(&self) -> bool {
+        !self.unknown_leases.is_empty()
+    }
+
+    /// Adds the TTLs of some of the [`Self::unknown_leases`] to the current chunk.
+    pub fn add_leases(&mut self, mut leases: Vec<Lease>) {
+        // A cut may have overtaken this lookup.
+        leases.retain(|lease| self.unknown_leases.remove(&lease.id));
+        if self.seen_leases.len() + leases.len() > SEEN_LEASES_MAX {
+            self.seen_leases.clear();
+        }
+        // TTL 0 means that the lease is gone. If its ID is granted again, the new TTL must be queried.
+        self.seen_leases.extend(leases.iter().filter(|lease| lease.ttl_s > 0).map(|lease| lease.id));
+        self.chunk.leases.extend(leases);
+    }
+
     /// Finishes the current chunk when no member is reachable to query lease TTLs. New leases are stored with TTL 0,
     /// and are queried again for the next chunk.
     pub fn cut_without_ttls(&mut self) -> Option<Chunk> {
@@ -286,7 +302,7 @@ impl ChunkBuilder {
     ///
     /// The caller queries the TTLs of [`Self::unknown_leases`] and passes them in `leases`. An omitted lease is stored
     /// with TTL 0, and is queried again when another row references it.
-    pub fn cut(&mut self, mut leases: Vec<Lease>) -> Option<Chunk> {
+    pub fn cut(&mut self, leases: Vec<Lease>) -> Option<Chunk> {
         if self.chunk.watermarks.is_empty() && self.chunk.rows.is_empty() {
             return None;
         }
@@ -295,17 +311,8 @@ impl ChunkBuilder {
             // response, without waiting for the remaining fragments.
             self.add_watermark(self.last_revision.main, self.last_response_ms);
         }
-        if self.seen_leases.len() + leases.len() > SEEN_LEASES_MAX {
-            self.seen_leases.clear();
-        }
-        for Lease { id, ttl_s } in &leases {
-            self.unknown_leases.remove(id);
-            // TTL 0 means that the lease is gone. If its ID is granted again, the new TTL must be queried.
-            if *ttl_s > 0 {
-                self.seen_leases.insert(*id);
-            }
-        }
-        leases.extend(mem::take(&mut self.unknown_leases).into_iter().map(|id| Lease { id, ttl_s: 0 }));
+        self.add_leases(leases);
+        self.chunk.leases.extend(mem::take(&mut self.unknown_leases).into_iter().map(|id| Lease { id, ttl_s: 0 }));
         let next = Chunk {
             after: self.last_complete(),
             last: self.last_complete(),
@@ -318,7 +325,7 @@ impl ChunkBuilder {
         };
         let chunk = mem::replace(&mut self.chunk, next);
         self.chunk_bytes = 0;
-        Some(Chunk { leases, unfinished: self.is_unfinished(), ..chunk })
+        Some(Chunk { unfinished: self.is_unfinished(), ..chunk })
     }
 }
 

@@ -17,10 +17,9 @@ use super::{
 };
 use crate::catalogue::modified;
 use crate::codec::{self, DecryptionKeys, Encoding};
-use crate::layout;
 use crate::manifest::{BYTES_MAX, Compression, Encryption, Manifest};
 use crate::report::{Failure, Reason};
-use crate::store;
+use crate::{encryption, layout, store};
 
 /// Maximum size of a chunk's object. One revision can have more rows than a chunk normally holds.
 const CHUNK_BYTES_MAX: u64 = 256 << 20;
@@ -51,12 +50,15 @@ pub enum ChunkStoreError {
     TooMany,
     #[error("the store has the changes of more than {CLUSTERS_MAX} clusters: delete those of old ones")]
     TooManyClusters,
+    #[error(transparent)]
+    Encryption(#[from] encryption::Error),
 }
 
 impl ChunkStoreError {
     pub fn reason(&self) -> Reason {
         match self {
             Self::Store(error) => store::reason(&error.0),
+            Self::Encryption(error) => error.reason(),
             Self::Codec { source: codec::Error::KeyMissing | codec::Error::KeyWrong(_), .. } => Reason::KeyMissing,
             Self::Codec { .. } => Reason::BackupDamaged,
             Self::Chunk { .. } | Self::ChecksumMismatch(_) | Self::Access(_) => Reason::BackupDamaged,
@@ -87,12 +89,21 @@ pub struct ChunkStore {
     pub(super) time: Option<Timestamp>,
     encoding: Encoding,
     keys: DecryptionKeys,
+    allows_plaintext: bool,
 }
 
 impl ChunkStore {
     pub fn new(store: Arc<dyn ObjectStore>, cluster_id: u64) -> Self {
         let encoding = Encoding { compression: Compression::Zstd, recipients: Vec::new() };
-        Self { store, cluster_id, branch: None, time: None, encoding, keys: DecryptionKeys::default() }
+        Self {
+            store,
+            cluster_id,
+            branch: None,
+            time: None,
+            encoding,
+            keys: DecryptionKeys::default(),
+            allows_plaintext: false,
+        }
     }
 
     /// Opens the change log of a backup's cluster and branch, for reading only.
@@ -114,6 +125,23 @@ impl ChunkStore {
     /// Sets the recipients for whom new chunks are encrypted, and the keys that decrypt existing chunks.
     pub fn with_encryption(self, recipients: Vec<age::x25519::Recipient>, keys: DecryptionKeys) -> Self {
         Self { encoding: Encoding { recipients, ..self.encoding }, keys, ..self }
+    }
+
+    /// Sets whether unencrypted objects may be written beside encrypted ones.
+    pub fn allow_plaintext(self, allows_plaintext: bool) -> Self {
+        Self { allows_plaintext, ..self }
+    }
+
+    /// Must precede the first write. See [`encryption::admit`].
+    pub async fn admit(&self) -> Result<(), ChunkStoreError> {
+        Ok(encryption::admit(&*self.store, self.encoding.encryption(), self.allows_plaintext).await?)
+    }
+
+    async fn check_encryption(&self) -> Result<(), ChunkStoreError> {
+        if self.encoding.recipients.is_empty() && !self.allows_plaintext {
+            encryption::check_unmarked(&*self.store).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn history(&self) -> HistoryId {
@@ -186,6 +214,17 @@ impl ChunkStore {
         matches!(self.store.head(object).await, Err(object_store::Error::NotFound { .. }))
     }
 
+    /// Returns the number of committed backups of all clusters, and the time of the last one. It reads no manifest.
+    pub async fn backup_summary(&self) -> Result<(usize, Option<Timestamp>), ChunkStoreError> {
+        let (mut listed, mut count, mut last) = (self.store.list(Some(&Path::from(layout::BACKUPS))), 0, None);
+        while let Some(object) = listed.try_next().await? {
+            if object.location.filename() == Some(layout::MANIFEST) {
+                (count, last) = (count + 1, last.max(modified(&object)));
+            }
+        }
+        Ok((count, last))
+    }
+
     /// Returns the revision and the manifest of this cluster's newest backup since its last rollback.
     pub async fn newest_backup(&self) -> Result<Option<(i64, Path)>, ChunkStoreError> {
         let (cluster_id, period) = (format!("{:x}", self.cluster_id), self.period().await?);
@@ -231,6 +270,7 @@ impl ChunkStore {
     }
 
     pub async fn write(&self, name: &ChunkName, bytes: Bytes) -> Result<(), ChunkStoreError> {
+        self.check_encryption().await?;
         let path = self.path(name);
         match store::put_once(&*self.store, &path, &bytes).await {
             Err(object_store::Error::AlreadyExists { .. }) => Err(ChunkStoreError::ChecksumMismatch(*name)),
@@ -267,6 +307,7 @@ impl ChunkStore {
         auth_revision: u64,
         state: &AccessState,
     ) -> Result<(), ChunkStoreError> {
+        self.check_encryption().await?;
         let (AccessCheck { fingerprint, revision, unix_ms }, bytes) = (seen, self.seal(&state.encode_to_vec())?);
         let sha256 = access::prefix(&Sha256::digest(&bytes));
         let name = AccessName { unix_ms, revision, auth_revision, fingerprint, sha256 };
@@ -307,9 +348,12 @@ impl ChunkStore {
     pub async fn try_read(&self, name: &ChunkName) -> Result<Option<Chunk>, ChunkStoreError> {
         match self.read(name).await {
             Ok(chunk) => Ok(Some(chunk)),
-            Err(error @ (ChunkStoreError::Store(_) | ChunkStoreError::TooMany | ChunkStoreError::TooManyClusters)) => {
-                Err(error)
-            }
+            Err(
+                error @ (ChunkStoreError::Store(_)
+                | ChunkStoreError::TooMany
+                | ChunkStoreError::TooManyClusters
+                | ChunkStoreError::Encryption(_)),
+            ) => Err(error),
             Err(
                 error @ (ChunkStoreError::Chunk { .. }
                 | ChunkStoreError::ChecksumMismatch(_)

@@ -67,7 +67,6 @@ async fn fetch(
     let member = source.session(endpoint).await?;
     let info = snapshot::member_info(&member).await?;
     prepared.check_space(info.database_bytes, 0)?;
-    let path = prepared.spool.join(format!("{:x}.db", info.member_id));
-    snapshot::fetch(&member, info.database_bytes, &path).await?;
-    Ok((Reader::open(&path)?, info.cluster_id, Timestamp::now()))
+    let file = snapshot::fetch(&member, info.database_bytes, prepared.path()).await?;
+    Ok((Reader::new(file)?, info.cluster_id, Timestamp::now()))
 }

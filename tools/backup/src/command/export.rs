@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use object_store::ObjectStore;
 use quorate_format::bbolt::{self, Reader, UnderfullNodes, Writer};
-use quorate_format::private_file;
 use quorate_format::snapshot_file::{self, Appender};
+use quorate_restore::unnamed;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
@@ -54,7 +54,7 @@ impl Error {
 }
 
 impl Export {
-    /// Writes the file under a temporary name, and renames it when it is complete.
+    /// Writes the file without a name, and names it when it is complete.
     pub async fn run(&self, store: &dyn ObjectStore, manifest: &Manifest, keys: &DecryptionKeys) -> Result<(), Error> {
         let output = &self.output;
         if fs::symlink_metadata(output).is_ok() {
@@ -64,6 +64,7 @@ impl Export {
         let written = write(store, manifest, keys, &temp_path).await.and_then(|()| publish(&temp_path, output));
         if written.is_err()
             && let Err(error) = fs::remove_file(&temp_path)
+            && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(path = %temp_path.display(), %error, "can't delete the incomplete file");
         }
@@ -79,17 +80,17 @@ fn temp_path(output: &Path) -> PathBuf {
 
 async fn write(store: &dyn ObjectStore, manifest: &Manifest, keys: &DecryptionKeys, path: &Path) -> Result<(), Error> {
     let to_error = |source| Error::Write { path: path.to_owned(), source };
-    let file = private_file::create(path).map_err(to_error)?;
+    let file = unnamed::create(path).map_err(to_error)?;
     let out = transfer::download(store, manifest, keys, Appender::new(BufWriter::new(file))).await?;
     let file = out.finish().and_then(|out| Ok(out.into_inner()?)).map_err(to_error)?;
     let owned_path = path.to_owned();
-    let balanced = tokio::task::spawn_blocking(move || balance(file, &owned_path)?.sync_all()).await;
+    let balanced = tokio::task::spawn_blocking(move || unnamed::link(&balance(file, &owned_path)?, &owned_path)).await;
     balanced.map_err(io::Error::other).flatten().map_err(to_error)
 }
 
-/// Replaces the snapshot at `path` if it has underfull nodes, because etcd's restore keeps a snapshot's pages.
+/// Returns a replacement for the snapshot if it has underfull nodes, because etcd's restore keeps a snapshot's pages.
 fn balance(snapshot: File, path: &Path) -> io::Result<File> {
-    let reader = match Reader::open(path).and_then(|reader| Ok((reader.check_balance()?, reader))) {
+    let reader = match Reader::new(snapshot.try_clone()?).and_then(|reader| Ok((reader.check_balance()?, reader))) {
         Ok((underfull, _)) if underfull == UnderfullNodes::default() => return Ok(snapshot),
         Ok((_, reader)) => reader,
         Err(bbolt::Error::Read(error)) => return Err(error),
@@ -99,8 +100,7 @@ fn balance(snapshot: File, path: &Path) -> io::Result<File> {
             return Ok(snapshot);
         }
     };
-    // This unlinks the old file, which the reader keeps open.
-    let mut file = copy_rows(&reader, private_file::create(path)?).map_err(|error| match error {
+    let mut file = copy_rows(&reader, unnamed::create(path)?).map_err(|error| match error {
         bbolt::Error::Read(source) | bbolt::Error::Write(source) => source,
         error => io::Error::other(error),
     })?;
@@ -151,7 +151,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), [7; 8192]).unwrap();
         let encoding = Encoding { compression: Compression::Zstd, recipients: Vec::new() };
-        let uploaded = transfer::upload(store, "id", "one", file.path(), &encoding).await.unwrap();
+        let uploaded = transfer::upload(store, "id", "one", file.reopen().unwrap(), &encoding).await.unwrap();
         transfer::tests::manifest("id", uploaded, &encoding)
     }
 

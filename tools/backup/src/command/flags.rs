@@ -123,7 +123,7 @@ impl StoreAccess {
         self.open_with(IfMissing::Fail)
     }
 
-    pub fn open_with(&self, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Failure> {
+    fn open_with(&self, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Failure> {
         store::open(&self.store, if_missing).map_err(|error| Failure::new(error.reason(), &error))
     }
 
@@ -145,6 +145,9 @@ pub struct BackupArguments {
     /// Create the directory of a file:// store if it doesn't exist
     #[arg(long)]
     create_store: bool,
+    /// Let the group read new files of a file:// store, for a restore by another user. Default: only their owner may
+    #[arg(long)]
+    pub group_readable: bool,
     #[command(flatten)]
     pub members: MemberArguments,
     /// Expected cluster ID in hexadecimal; members of another cluster are rejected. Default: the ID that the members
@@ -157,24 +160,16 @@ pub struct BackupArguments {
     /// age public key to encrypt with; can be repeated. Without it, nothing is encrypted
     #[arg(long, value_name = "AGE1…")]
     recipient: Vec<String>,
+    /// Write unencrypted data even if the store has encrypted data
+    #[arg(long, conflicts_with = "recipient")]
+    pub allow_plaintext: bool,
 }
 
 impl BackupArguments {
-    /// Returns whether `--endpoints` and `--cluster-id` are given.
-    pub fn names_cluster(&self) -> bool {
-        !self.members.endpoints.is_empty() && self.cluster_id.is_some()
-    }
-
-    /// Opens the backup store. A missing directory may mean an unmounted file system, so it is normally created only
-    /// with `--create-store`. In the operator's pods it is always created, because Kubernetes guarantees that the PVC
-    /// is mounted. The long form of a command has all flags that release 90d04af5 required. It may be in a script that
-    /// relies on that release's behaviour.
-    pub fn open(&self, is_operator: bool, is_long_form: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
-        self.access.open_with(match (self.create_store || is_operator, is_long_form) {
-            (true, _) => IfMissing::Create,
-            (false, true) => IfMissing::CreateAndWarn,
-            (false, false) => IfMissing::Fail,
-        })
+    /// Opens the backup store. A missing directory may mean an unmounted file system, so it is created only with
+    /// `--create-store`.
+    pub fn open(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
+        self.access.open_with(if self.create_store { IfMissing::Create } else { IfMissing::Fail })
     }
 
     pub fn encoding(&self, compression: Compression) -> Result<Encoding, Failure> {

@@ -6,19 +6,32 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use object_store::ObjectStore;
+use object_store::memory::InMemory;
 use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
 use crate::catalogue;
 use crate::changes::{HistoryId, Survey};
 use crate::codec::DecryptionKeys;
-use crate::report::Failure;
+use crate::report::{Failure, Reason};
 
 /// Maximum number of clusters in the result, which must fit in 4 KiB. Each takes up to 150 bytes.
 const RECORDED_MAX: usize = 20;
 
-pub async fn run(access: &StoreAccess) -> Result<Value, Failure> {
-    let store = access.open()?;
+#[derive(clap::Args)]
+pub struct List {
+    #[command(flatten)]
+    access: StoreAccess,
+    /// Take a missing directory of a file:// store for an empty store. Only for a volume that is known to be mounted
+    #[arg(long)]
+    allow_missing_store: bool,
+}
+
+pub async fn run(List { access, allow_missing_store }: List) -> Result<Value, Failure> {
+    let store = match access.open() {
+        Err(Failure { error: Reason::StoreMissing, .. }) if allow_missing_store => Arc::new(InMemory::new()),
+        opened => opened?,
+    };
     let listed = catalogue::list(&*store, None).await?;
     let mut report = json!({"catalogue": listed.summary()});
     // The credentials may cover only the backups, and the key is optional here.

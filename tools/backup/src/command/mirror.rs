@@ -54,6 +54,13 @@ pub struct Mirror {
     #[arg(long, requires = "to_user", value_name = "FILE")]
     pub to_password_file: Option<PathBuf>,
 
+    /// User of the target that the cut-over leaves as it is, instead of copying the source's; can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub keep_user: Vec<String>,
+    /// Directory with space for one snapshot, from which users and roles are read; default: $TMPDIR or /var/tmp
+    #[arg(long, value_name = "DIR")]
+    pub spool: Option<PathBuf>,
+
     /// Address for /livez, /readyz, /metrics, /status and /cut-over, over plain HTTP
     #[arg(long, value_name = "ADDRESS")]
     pub listen: SocketAddr,
@@ -87,7 +94,8 @@ impl Mirror {
         };
         let to_failure = |source| Failure::new(Reason::InvalidArguments, &ListenError { address: self.listen, source });
         let listener = quorate_tls::net::listen::bind(self.listen, false).map_err(to_failure)?;
-        let error = mirror::run(source, target, listener, self.token_file).await.map_err(to_failure)?;
+        let copier = mirror::AccountCopier::new(flags::spool_dir(self.spool), self.keep_user);
+        let error = mirror::run(source, target, copier, listener, self.token_file).await.map_err(to_failure)?;
         Err(Failure::new(error.reason(), &error))
     }
 }

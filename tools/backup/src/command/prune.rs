@@ -6,9 +6,8 @@ use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
 use crate::catalogue::{self, PruneOutcome, Scope};
-use crate::report::Failure;
+use crate::report::{Failure, Reason};
 use crate::retention::Retention;
-use crate::store::IfMissing;
 use crate::{etcd, layout};
 
 /// Size limits for the list of deleted backup IDs and for the error message in the JSON report. The report must fit in
@@ -36,10 +35,13 @@ pub struct Delete {
     access: StoreAccess,
     /// Name of the backup
     #[arg(long, value_parser = layout::parse_id)]
-    pub id: String,
+    id: String,
     /// Don't warn if the backup doesn't exist
     #[arg(long)]
     idempotent: bool,
+    /// Succeed if the directory of a file:// store doesn't exist. Only for a volume that is known to be mounted
+    #[arg(long)]
+    allow_missing_store: bool,
 }
 
 impl Prune {
@@ -52,12 +54,14 @@ impl Prune {
 }
 
 impl Delete {
-    pub async fn run(self, is_operator: bool) -> Result<Value, Failure> {
-        let Self { access, id, idempotent } = self;
-        // The store's directory may be missing: the operator also deletes backups that failed before creating it.
-        let store = access.open_with(if is_operator { IfMissing::Create } else { IfMissing::Fail })?;
+    pub async fn run(self) -> Result<Value, Failure> {
+        let Self { access, id, idempotent, allow_missing_store } = self;
         let mut report = json!({"deleted": id});
-        if !idempotent && !is_operator && !catalogue::exists(&*store, &id).await? {
+        let store = match access.open() {
+            Err(Failure { error: Reason::StoreMissing, .. }) if allow_missing_store => return Ok(report),
+            opened => opened?,
+        };
+        if !idempotent && !catalogue::exists(&*store, &id).await? {
             let warning = "this backup doesn't exist: it was deleted before, or --id or --store is wrong";
             tracing::warn!(id, "{warning}");
             report["warning"] = json!(warning);

@@ -44,12 +44,11 @@ pub struct Record {
 
 impl Record {
     /// Records until `stop` is cancelled, then flushes the buffered changes.
-    pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
+    pub async fn run(self, stop: CancellationToken) -> Result<Value, Failure> {
         let Self { target, interval_ms, listen, spool, keys_only } = self;
         let to_error = |error: record::Error| Failure::new(error.reason(), &error);
         let (members, encoding) = (target.members.members()?, target.encoding(Compression::Zstd)?);
-        let is_long_form = target.names_cluster() && listen.is_some();
-        let (keys, store) = (target.access.keys()?, target.open(is_operator, is_long_form)?);
+        let (keys, store) = (target.access.keys()?, target.open()?);
         let monitor = RecorderMonitor::default();
         if let Some(address) = listen {
             let bound = listen::bind(address, false).map_err(|source| ListenError { address, source });
@@ -65,8 +64,10 @@ impl Record {
                 .ok_or_else(Failure::stopped)?
                 .map_err(to_error)?,
         };
-        let chunk_store =
-            ChunkStore::new(store, cluster_id).with_branch(target.branch).with_encryption(encoding.recipients, keys);
+        let chunk_store = ChunkStore::new(store, cluster_id)
+            .with_branch(target.branch)
+            .with_encryption(encoding.recipients, keys)
+            .allow_plaintext(target.allow_plaintext);
         let spool = (!keys_only).then(|| flags::spool_dir(spool));
         let settings = Settings { members, cluster_id, interval: Duration::from_millis(interval_ms), spool };
         Recorder::new(settings, chunk_store, monitor.clone(), stop).run().await.map_err(to_error)?;

@@ -1,7 +1,6 @@
 //! `quorate-backup restore`
 
-use std::path::Path;
-use std::time::Duration;
+use std::fs::File;
 
 use jiff::Timestamp;
 use object_store::path::Path as Location;
@@ -9,21 +8,16 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use quorate_format::bbolt::Reader;
 use serde::Serialize;
 
-use super::flags::StoreAccess;
 use crate::catalogue;
 use crate::changes::{ChunkStore, ChunkStoreError};
 use crate::manifest::Manifest;
 use crate::restore::access::{Access, Recording};
 use crate::restore::{
-    BackupSelector, DataSource, Error, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedState, StateSelector,
-    await_recorder, snapshot,
+    BackupSelector, DataSource, Error, LOST_LEASE_TTL_S, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedState,
+    StateSelector, await_recorder, snapshot,
 };
 use crate::store::ClientError;
 
-/// Name of the snapshot's file in the spool directory.
-const SNAPSHOT_FILE: &str = "snapshot.db";
-/// How long an unreachable store may delay a start script.
-const MANIFEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The operator shows warnings too, so this also names its field.
 const USE_LATEST: &str = "--latest (on Kubernetes: select.latest) includes them";
 
@@ -37,6 +31,11 @@ pub struct Restore {
     /// --idempotent
     #[arg(long, requires = "latest", conflicts_with_all = ["at", "at_revision", "snapshot"])]
     pub allow_empty: bool,
+
+    /// With --allow-empty: take a missing directory of a file:// store for an empty store. Only for a volume that is
+    /// known to be mounted
+    #[arg(long, requires = "allow_empty")]
+    pub allow_missing_store: bool,
 
     /// Restore this object in the store, a file from `etcdctl snapshot save`, instead of a backup
     #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id", "latest"])]
@@ -100,6 +99,7 @@ impl Restore {
             member: _,
             mark_compacted: _,
             allow_empty: _,
+            allow_missing_store: _,
             bump_above_store: _,
             bump_above: _,
         } = self.clone();
@@ -110,23 +110,7 @@ impl Restore {
         DataSource::Store { url, snapshot, id, cluster_id, at, at_revision, latest, bump_revision }
     }
 
-    /// Handles an existing member whose restore didn't record its source: fails if that can't have been `--id`, and
-    /// otherwise returns a warning.
-    pub async fn check_unrecorded(&self, access: &StoreAccess) -> Result<Option<&'static str>, Error> {
-        let Some(restore) = self.member.unrecorded_restore() else { return Ok(None) };
-        let is_pitr = self.choice.latest || self.choice.backup.recovery_target().is_some();
-        // A start script must also work after the store or the backup is gone.
-        if let Some(id) = &self.choice.backup.id
-            && let Ok(store) = access.open()
-            && let Ok(Ok(manifest)) = tokio::time::timeout(MANIFEST_TIMEOUT, catalogue::read(&*store, id)).await
-            && (restore.precedes(&manifest) || (!is_pitr && restore.differs_from(&manifest, self.bump_revision)))
-        {
-            return Err(Error::MemberExists(self.member.data_dir.clone()));
-        }
-        Ok(Some("the earlier restore didn't record its source, so this member may come from another backup"))
-    }
-
-    /// Restores the chosen backup. `fetch` writes the backup's database to the given path, and verifies it against the
+    /// Restores the chosen backup. `fetch` writes the backup's database to the given file, and verifies it against the
     /// manifest.
     ///
     /// Returns `None` if the data directory is already initialized.
@@ -136,7 +120,7 @@ impl Restore {
         state: &SelectedState,
         store: &dyn ObjectStore,
         chunk_store: ChunkStore,
-        fetch: impl AsyncFnOnce(&Path) -> Result<(), Error>,
+        fetch: impl AsyncFnOnce(File) -> Result<File, Error>,
     ) -> Result<Option<RestoreReport>, Error> {
         let Some(mut prepared) = self.member.prepare(source)? else { return Ok(None) };
         if prepared.has_peers() && self.choice.backup.at.is_some_and(|at| at.is_now) {
@@ -153,9 +137,7 @@ impl Restore {
         let changes = objects.iter().filter(|(name, _)| name.last > manifest.revision);
         prepared.check_space(manifest.database_bytes, changes.map(|(_, bytes)| bytes).sum())?;
 
-        let path = prepared.spool.join(SNAPSHOT_FILE);
-        fetch(&path).await?;
-        let snapshot = Reader::open(&path)?;
+        let snapshot = Reader::new(fetch(snapshot::temporary_file(prepared.path())?).await?)?;
         let base = ReplayBase::from_snapshot(&snapshot)?;
         let Access { buckets, warning } = self.access(state, &chunk_store, &snapshot).await?;
         prepared.replaced = buckets;
@@ -163,10 +145,13 @@ impl Restore {
         let cluster_id = chunk_store.cluster_id();
         let replay = target.map(|target| Replay::start(chunk_store, names, cluster_id, &base, target));
         let bump = self.bump(manifest.revision, self.highest_in_store(store, manifest).await);
-        let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached } =
+        let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached, keys_with_assumed_ttl } =
             prepared.restore(snapshot, bump, None, replay).await?;
         let received = reached.and_then(|reached| reached.time());
-        let warnings: Vec<&str> = warning.as_deref().into_iter().chain(state.backup.warning.as_deref()).collect();
+        let assumed = (keys_with_assumed_ttl > 0).then(|| {
+            format!("keys whose lease's TTL wasn't recorded, and is now {LOST_LEASE_TTL_S} s: {keys_with_assumed_ttl}")
+        });
+        let warnings: Vec<String> = [warning, state.backup.warning.clone(), assumed].into_iter().flatten().collect();
         Ok(Some(RestoreReport {
             id: manifest.id.clone(),
             cluster_id: Some(manifest.cluster_id.clone()),
@@ -241,9 +226,7 @@ impl Restore {
         let to_error = |error| Error::File { name: name.to_owned(), source: ClientError(error) };
         let found = store.head(&Location::from(name)).await.map_err(to_error)?;
         prepared.check_space(found.size, 0)?;
-        let path = prepared.spool.join(SNAPSHOT_FILE);
-        snapshot::download(store, name, &path).await?;
-        let snapshot = Reader::open(&path)?;
+        let snapshot = Reader::new(snapshot::download(store, name, prepared.path()).await?)?;
         let bump = self.bump(ReplayBase::from_snapshot(&snapshot)?.revision, None);
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
             prepared.restore(snapshot, bump, None, None).await?;

@@ -20,10 +20,10 @@ use crate::take::{self, BackupSpec, CompletedBackup};
 #[derive(clap::Args)]
 pub struct Take {
     #[command(flatten)]
-    target: BackupArguments,
+    pub target: BackupArguments,
     /// Unique name of the backup; default: the time and random digits, such as 20261128T050000Z-4f3a9c1e
     #[arg(long, value_parser = layout::parse_id)]
-    pub id: Option<String>,
+    id: Option<String>,
     /// Succeed without taking a backup if this cluster has one with this --id, however old
     #[arg(long, requires = "id")]
     idempotent: bool,
@@ -49,9 +49,8 @@ fn parse_compression(text: &str) -> Result<Compression, String> {
 }
 
 impl Take {
-    pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
+    pub async fn run(self, stop: CancellationToken) -> Result<Value, Failure> {
         let Self { target, id, idempotent, allow_no_quorum, spool, compression, retention } = self;
-        let is_long_form = target.names_cluster() && id.is_some() && spool.is_some();
         let id = id.unwrap_or_else(|| layout::id(Timestamp::now(), &format!("{:08x}", rand::random::<u32>())));
         let spec = BackupSpec {
             members: &target.members.members()?,
@@ -59,14 +58,14 @@ impl Take {
             id: &id,
             series: retention.series.as_deref(),
             branch: target.branch.as_deref(),
-            is_idempotent: idempotent || is_operator,
-            is_long_form,
+            is_idempotent: idempotent,
+            allows_plaintext: target.allow_plaintext,
             allows_no_quorum: allow_no_quorum,
             spool: &flags::spool_dir(spool),
             encoding: target.encoding(compression)?,
             keys: target.access.keys()?,
         };
-        let store = target.open(is_operator, is_long_form)?;
+        let store = target.open()?;
         let taken = take::take(&*store, &spec, &stop).await;
         let CompletedBackup { manifest, existed, warning } =
             taken.map_err(|error| Failure::new(error.reason(), &error))?;

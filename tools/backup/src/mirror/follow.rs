@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, sleep};
 
 use super::apply::Applier;
-use super::cutover::{self, Cutover, CutoverRejection};
+use super::cutover::{self, AccountCopier, Cutover, CutoverRejection};
 use super::divergence::Divergence;
 use super::error::{Error, Side};
 use super::lease::{Leases, marker_id};
@@ -38,6 +38,7 @@ pub(super) type CutoverRequest = oneshot::Sender<Result<Cutover, CutoverRejectio
 pub struct Mirror {
     source: ClusterAccess,
     target: ClusterAccess,
+    copier: AccountCopier,
     monitor: MirrorMonitor,
     requests: mpsc::Receiver<CutoverRequest>,
     /// Round-robin indexes of the next endpoints to try.
@@ -53,12 +54,14 @@ impl Mirror {
     pub(super) fn new(
         source: ClusterAccess,
         target: ClusterAccess,
+        copier: AccountCopier,
         monitor: MirrorMonitor,
         requests: mpsc::Receiver<CutoverRequest>,
     ) -> Self {
         Self {
             source,
             target,
+            copier,
             monitor,
             requests,
             source_index: 0,
@@ -153,12 +156,13 @@ impl Mirror {
         tracing::info!(endpoint = source.endpoint, source = now, target = revision, "connected to the source");
         self.monitor.on_connected(revision);
         let (feed, revisions) = RevisionFeed::new(source.clone(), self.monitor.clone());
-        let members = (source, target.clone());
+        let members = (source.clone(), target.clone());
         let mut applier = Applier::new(members, leases.clone(), self.monitor.clone(), revisions, revision);
         let result = tokio::select! {
             // The watch starts at the target's current revision, so that this revision can be compared on both sides.
             Err(error) = feed.run(revision) => Err(error),
-            result = follow(&mut applier, &mut self.requests) => result,
+            never = self.copier.prefetch(&source, target) => match never {},
+            result = follow(&mut applier, &self.copier, &mut self.requests) => result,
         };
         self.is_uncertain |= applier.is_uncertain();
         result
@@ -213,14 +217,18 @@ async fn revision(source: Member) -> Result<(Member, i64), Error> {
 }
 
 /// Applies revisions until the cut-over.
-async fn follow(applier: &mut Applier, requests: &mut mpsc::Receiver<CutoverRequest>) -> Result<Cutover, Error> {
+async fn follow(
+    applier: &mut Applier,
+    copier: &AccountCopier,
+    requests: &mut mpsc::Receiver<CutoverRequest>,
+) -> Result<Cutover, Error> {
     let mut compare = tokio::time::interval(LEASE_SYNC_INTERVAL);
     compare.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         applier.send().await?;
         tokio::select! {
             event = applier.next(None) => applier.handle(event).await?,
-            Some(request) = requests.recv() => match applier.cut_over().await? {
+            Some(request) = requests.recv() => match applier.cut_over(copier).await? {
                 Ok(cut) => {
                     let _ = request.send(Ok(cut.clone()));
                     return Ok(cut);

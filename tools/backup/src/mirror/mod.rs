@@ -30,7 +30,7 @@ use std::path::PathBuf;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-pub use cutover::{Cutover, CutoverRejection};
+pub use cutover::{AccountCopier, Cutover, CutoverRejection};
 pub use divergence::Divergence;
 pub use error::{Error, Side};
 pub use follow::Mirror;
@@ -45,6 +45,7 @@ const REQUESTS_MAX: usize = 4;
 pub async fn run(
     source: ClusterAccess,
     target: ClusterAccess,
+    copier: AccountCopier,
     listener: TcpListener,
     token_file: PathBuf,
 ) -> std::io::Result<Error> {
@@ -52,7 +53,7 @@ pub async fn run(
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let state = serve::HttpState { monitor: monitor.clone(), requests: sender, token_file };
     let mirror = async {
-        let error = Mirror::new(source, target, monitor.clone(), requests).run().await;
+        let error = Mirror::new(source, target, copier, monitor.clone(), requests).run().await;
         if matches!(error, Error::Diverged(_)) {
             monitor.on_diverged(error.to_string());
             std::future::pending::<()>().await;

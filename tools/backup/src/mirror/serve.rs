@@ -71,12 +71,10 @@ async fn cut_over(State(state): State<HttpState>, headers: HeaderMap) -> Respons
     match response.await {
         Ok(Ok(cut)) => success_response(cut),
         Ok(Err(refusal @ CutoverRejection::Busy { lag })) => {
-            let response = json!({"error": "Busy", "message": refusal.to_string(), "lagRevisions": lag});
+            let response = json!({"error": refusal.name(), "message": refusal.to_string(), "lagRevisions": lag});
             (StatusCode::CONFLICT, Json(response)).into_response()
         }
-        Ok(Err(refusal @ CutoverRejection::Compacted { .. })) => {
-            error_response(StatusCode::CONFLICT, "Compacted", &refusal.to_string())
-        }
+        Ok(Err(refusal)) => error_response(StatusCode::CONFLICT, refusal.name(), &refusal.to_string()),
         // The mirror has dropped the request because of an error, which is in the status.
         Err(_) => {
             let Status { phase, trouble, .. } = state.monitor.status();

@@ -10,9 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use quorate_backoff::Backoff;
-use quorate_format::bbolt::Reader;
 use quorate_format::short_error_chain;
-use quorate_policy::{Policy, replacement, v1, validate};
+use quorate_policy::{Policy, replacement, validate};
 use quorate_proto::etcdserverpb::{AuthStatusRequest, StatusRequest};
 use quorate_proto::policy::change::Change;
 use quorate_proto::{policy, tenants};
@@ -171,13 +170,12 @@ async fn observe(session: &Session) -> Result<Observed, Error> {
     Ok(Observed { check, auth, policy, previous: None, rollbacks: 0 })
 }
 
-/// Returns `None` for etcd and for releases without the Policy service.
+/// Returns `None` for etcd.
 async fn read_policy(session: &Session) -> Result<Option<Bytes>, Error> {
-    let Some(mut old) = if_implemented(session.call(policy::GetRequest {}).await)? else { return Ok(None) };
-    let priorities = std::mem::take(&mut old.leader_priorities).into_iter().map(Change::SetLeaderPriority);
+    let Some(policy) = if_implemented(session.call(policy::GetRequest {}).await)? else { return Ok(None) };
+    let priorities = policy.leader_priorities.into_iter().map(Change::SetLeaderPriority);
     let changes: Vec<_> = priorities.map(|change| policy::Change { change: Some(change) }).collect();
-    let new = if_implemented(session.call(tenants::GetRequest {}).await)?;
-    let rules = new.map_or_else(|| v1::rules(old), |response| response.rules);
+    let rules = session.call(tenants::GetRequest {}).await.map_err(Error::Rpc)?.rules;
     for rule in &rules {
         // A restore must not drop what only a newer release knows.
         let edit = tenants::Edit { kind: rule.kind, set: rule.maxima.clone(), ..tenants::Edit::default() };
@@ -264,16 +262,15 @@ impl Writer {
     /// Uses its own connection, because a snapshot would hold up the watch.
     async fn read_auth(&self) -> Result<(AuthState, Vec<AuthRow>), Error> {
         let Settings { members, cluster_id, .. } = &self.settings;
-        let spool_error = |source| Error::Spool { path: self.spool.clone(), source };
-        // The file has no name, so not even a killed recorder leaves it behind.
-        let file = tempfile::tempfile_in(&self.spool).map_err(spool_error)?;
         let endpoint = members.endpoints.get(self.endpoint_index % members.endpoints.len().max(1));
         let member = Member::connect(members, endpoint.ok_or(Error::StreamClosed)?).await?;
         if member.cluster_id != *cluster_id {
             return Err(Error::WrongCluster { wanted: *cluster_id, found: member.cluster_id });
         }
-        snapshot::fetch_into(&member.session, file.try_clone().map_err(spool_error)?, &self.spool).await?;
-        let snapshot = Reader::new(file).map_err(restore::Error::from)?;
+        let snapshot = snapshot::open(&member.session, &self.spool).await.map_err(|error| match error {
+            restore::Error::Dir { path, source } => Error::Spool { path, source },
+            error => error.into(),
+        })?;
         Ok((AuthState::read(&snapshot)?, restore::access::auth_rows(&snapshot)?))
     }
 }

@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use object_store::path::Path;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::status::{Gap, RecorderMonitor};
 use crate::changes::{ChunkName, ChunkStore, ChunkStoreError, StoredChunk};
 use crate::monitor::Monitor;
 
 const INTERVAL: Duration = Duration::from_secs(60);
+/// While a backup is missing, the recorder looks for new ones this often, so that it soon stops reporting trouble.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
+/// In a large store, it pauses this many times as long as the search took.
+const SEARCH_PAUSE_FACTOR: u32 = 10;
 /// A listing takes a request for each thousand chunks.
 const LISTING_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -39,12 +43,29 @@ pub(super) async fn check_forever(chunk_store: ChunkStore, monitor: RecorderMoni
         {
             base = None;
         }
+        let mut known_backups = None;
         if base.is_none() {
+            known_backups = chunk_store.backup_summary().await.ok();
             base = check(&chunk_store, &monitor).await.ok().flatten();
         }
-        if timeout(INTERVAL, monitor.resumed()).await.is_ok() {
-            base = None;
+        tokio::select! {
+            () = sleep(INTERVAL) => {}
+            () = monitor.resumed() => base = None,
+            () = new_backup(&chunk_store, known_backups), if base.is_none() => {}
         }
+    }
+}
+
+/// Completes when the store's backups differ from `known`.
+async fn new_backup(chunk_store: &ChunkStore, known: Option<(usize, Option<Timestamp>)>) {
+    let mut pause = SEARCH_INTERVAL;
+    loop {
+        sleep(pause).await;
+        let started = Instant::now();
+        if chunk_store.backup_summary().await.is_ok_and(|found| Some(found) != known) {
+            return;
+        }
+        pause = SEARCH_INTERVAL.max(started.elapsed() * SEARCH_PAUSE_FACTOR);
     }
 }
 
@@ -181,6 +202,16 @@ mod tests {
             catalogue::delete(&*checked.store, &backup.id).await.unwrap();
         }
         assert!(checked.lacks_backup().await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_backup_ends_the_trouble_within_seconds() {
+        let checked = Checked::start();
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(checked.monitor.status().trouble.as_deref(), Some(NO_BACKUP));
+        catalogue::tests::add(&checked.store, "c1", 0, 10).await;
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(checked.monitor.status().trouble, None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::FutureExt;
+use futures::future::{Fuse, FusedFuture, OptionFuture};
 use jiff::Timestamp;
 use quorate_format::short_error_chain;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -22,6 +23,7 @@ use crate::catalogue::CLOCK_SKEW;
 use crate::changes::{AccessCheck, Chunk, ChunkBuilder, ChunkStore, ChunkStoreError, WatchError, WatchStart};
 use crate::etcd::ClusterAccess;
 use crate::monitor::Monitor;
+use crate::report::Reason;
 
 /// After this long or this many intervals without writes, the recorder stores an empty chunk as a heartbeat.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
@@ -94,8 +96,8 @@ impl Recorder {
         }
     }
 
-    /// Records until it is stopped. Returns an error if the endpoints belong to another cluster, or if received changes
-    /// could not be flushed at shutdown.
+    /// Records until it is stopped. Returns an error if the endpoints belong to another cluster, if the store
+    /// refuses plaintext from the start, or if received changes could not be flushed at shutdown.
     pub async fn run(self) -> Result<(), Error> {
         tokio::select! {
             never = base_backup::check_forever(self.chunk_store.clone(), self.monitor.clone()) => match never {},
@@ -112,8 +114,14 @@ impl Recorder {
                 Ok(WatchExit::QueueFull) => {
                     tracing::warn!(bytes = self.uploads.bytes(), "pausing the watch until the store has caught up");
                     self.write_until(|uploads| uploads.is_empty(), None).await;
+                    // No backoff: a member may compact what a closed watch needs.
+                    if !self.stop.is_cancelled() {
+                        continue;
+                    }
                 }
-                Err(error @ Error::WrongCluster { .. }) => return self.finish(SHUTDOWN_TIMEOUT).await.and(Err(error)),
+                Err(error) if matches!(error.reason(), Reason::WrongCluster | Reason::EncryptionRequired) => {
+                    return self.finish(SHUTDOWN_TIMEOUT).await.and(Err(error));
+                }
                 Err(error) => {
                     let message = short_error_chain(&error);
                     tracing::warn!(error = message, "recording is interrupted, retrying");
@@ -148,25 +156,36 @@ impl Recorder {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_response = Instant::now();
         let mut reporting = pin!(watch.report_revision(self.monitor.clone()));
+        // A lease is looked up at first sight, because its TTL is unknown if the cluster is lost before the next cut.
+        let mut lookup = pin!(Fuse::terminated());
         loop {
             tokio::select! {
                 () = stop.cancelled() => {
                     self.poll_access(&watch).await;
                     // If querying the leases fails, `finish` writes the chunk without their TTLs.
-                    if let Err(error) = self.cut(&mut watch).await {
+                    if let Err(error) = self.cut(&watch).await {
                         tracing::warn!(error = short_error_chain(&error), "storing the last changes without TTLs of leases");
                     }
                     return Ok(WatchExit::Stopped);
                 }
                 written = self.uploads.upload_next() => self.on_upload_result(&written),
                 () = &mut reporting => {}
+                found = &mut lookup => {
+                    // After an error, the next response or cut tries again.
+                    if let (Ok(leases), Some(builder)) = (found, &mut self.builder) {
+                        builder.add_leases(leases);
+                        if builder.has_unknown_leases() {
+                            lookup.set(watch.leases(builder.unknown_leases()).fuse());
+                        }
+                    }
+                }
                 _ = tick.tick() => {
                     if last_response.elapsed() > STALL_TIMEOUT.max(3 * interval) {
                         return Err(Error::Timeout);
                     }
                     self.poll_access(&watch).await;
                     if self.is_cut_due() {
-                        self.cut(&mut watch).await?;
+                        self.cut(&watch).await?;
                     }
                     watch.request_progress();
                 }
@@ -180,9 +199,12 @@ impl Recorder {
                         return Err(error.into());
                     }
                     self.monitor.set_error(Component::Cluster, None);
+                    if lookup.is_terminated() && builder.has_unknown_leases() {
+                        lookup.set(watch.leases(builder.unknown_leases()).fuse());
+                    }
                     if builder.is_full() {
                         self.poll_access(&watch).await;
-                        self.cut(&mut watch).await?;
+                        self.cut(&watch).await?;
                     }
                     if self.uploads.bytes() > BYTES_MAX {
                         return Ok(WatchExit::QueueFull);
@@ -224,6 +246,7 @@ impl Recorder {
         }
         let backup = self.newest_backup().await?;
         if self.builder.is_none() {
+            self.chunk_store.admit().await?;
             self.builder = Some(self.resume_from_store(backup, member.revision).await?);
         }
         // A backup or another recorder may have stored later revisions meanwhile.
@@ -298,14 +321,8 @@ impl Recorder {
         let time = last_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
         self.monitor.on_resumed(now, RecordedTo { revision, time });
         let start = resume::watch_start(revision, chunk.as_ref());
-        let is_compared = start.link.is_some();
-        tracing::info!(
-            revision,
-            chunks = found.chunks,
-            compares = is_compared,
-            checks_last_change = is_compared,
-            "resuming the change log"
-        );
+        let checks_last_change = start.link.is_some();
+        tracing::info!(revision, chunks = found.chunks, checks_last_change, "resuming the change log");
         Ok(ChunkBuilder::new(self.settings.cluster_id, start, last_ms.unwrap_or(0)))
     }
 
@@ -325,9 +342,9 @@ impl Recorder {
     }
 
     /// Queries the TTLs of new leases, then cuts the chunk and queues it for upload.
-    async fn cut(&mut self, watch: &mut Watch) -> Result<(), Error> {
+    async fn cut(&mut self, watch: &Watch) -> Result<(), Error> {
         let unknown = self.builder.as_ref().map(ChunkBuilder::unknown_leases).unwrap_or_default();
-        let leases = watch.leases(&unknown).await?;
+        let leases = watch.leases(unknown).await?;
         let chunk = self.builder.as_mut().and_then(|builder| builder.cut(leases));
         self.push(chunk);
         Ok(())
@@ -395,14 +412,15 @@ impl Recorder {
         let deadline = Instant::now() + timeout;
         let mut source = None;
         while !self.uploads.is_empty() {
-            let Ok(written) = tokio::time::timeout_at(deadline, self.uploads.upload_next()).await else {
-                let stored = self.monitor.status().recorded_to.map_or(0, |recorded| recorded.revision);
-                return Err(Error::Unflushed { stored, source });
-            };
+            let Ok(written) = tokio::time::timeout_at(deadline, self.uploads.upload_next()).await else { break };
             self.on_upload_result(&written);
             source = written.err();
+            if source.as_ref().is_some_and(|error| error.reason() == Reason::EncryptionRequired) {
+                break;
+            }
         }
-        Ok(())
+        let stored = self.monitor.status().recorded_to.map_or(0, |recorded| recorded.revision);
+        if self.uploads.is_empty() { Ok(()) } else { Err(Error::Unflushed { stored, source }) }
     }
 }
 
@@ -427,7 +445,6 @@ mod tests {
     use object_store::memory::InMemory;
 
     use super::*;
-    use crate::report::Reason;
 
     fn recorder(chunk_store: ChunkStore) -> Recorder {
         let settings = Settings {

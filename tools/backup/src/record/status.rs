@@ -29,6 +29,8 @@ pub struct Status {
     /// When the last search for a backup began, if it found none that the recorded changes continue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_backup_at: Option<Timestamp>,
+    /// Whether changes are being recorded. If so, any `trouble` concerns only the backup.
+    pub ready: bool,
 }
 
 /// The end of the stored change log, which is contiguous from the last gap up to here.
@@ -126,7 +128,8 @@ impl Monitor for RecorderMonitor {
     type Status = Status;
 
     fn status(&self) -> Status {
-        self.status.lock().0.clone()
+        let (status, ComponentErrors { cluster, store, .. }) = &*self.status.lock();
+        Status { ready: status.recorded_to.is_some() && cluster.is_none() && store.is_none(), ..status.clone() }
     }
 
     fn registry(&self) -> &Registry {
@@ -134,10 +137,8 @@ impl Monitor for RecorderMonitor {
     }
 
     fn readiness(&self) -> Result<(), String> {
-        if self.is_ready() {
-            return Ok(());
-        }
-        Err(self.status().trouble.unwrap_or_else(|| "reading the existing change log".into()))
+        let Status { ready, trouble, .. } = self.status();
+        if ready { Ok(()) } else { Err(trouble.unwrap_or_else(|| "reading the existing change log".into())) }
     }
 }
 
@@ -219,13 +220,6 @@ impl RecorderMonitor {
         self.metrics.has_access_error.set(status.access_trouble.is_some().into());
     }
 
-    /// Returns whether changes are being recorded.
-    fn is_ready(&self) -> bool {
-        let state = self.status.lock();
-        let (status, ComponentErrors { cluster, store, .. }) = &*state;
-        status.recorded_to.is_some() && cluster.is_none() && store.is_none()
-    }
-
     fn update(&self, update: impl FnOnce(&mut Status)) {
         let mut state = self.status.lock();
         let status = &mut state.0;
@@ -247,19 +241,22 @@ mod tests {
     fn status_reports_recorded_revision_lag_gap_and_errors() {
         let monitor = RecorderMonitor::default();
         let status = |monitor: &RecorderMonitor| serde_json::to_string(&monitor.status()).unwrap();
-        assert_eq!(status(&monitor), r#"{"revision":0,"recordedTo":null,"lagRevisions":0,"gap":null,"trouble":null}"#);
+        assert_eq!(
+            status(&monitor),
+            r#"{"revision":0,"recordedTo":null,"lagRevisions":0,"gap":null,"trouble":null,"ready":false}"#
+        );
         monitor.on_received(12);
         monitor.on_uploaded(RecordedTo { revision: 10, time: Some(Timestamp::UNIX_EPOCH) }, 100);
         monitor.on_gap(Gap { after: 3, resumed_at: 5, why: "compacted".into() });
-        assert!(monitor.is_ready());
+        assert!(monitor.status().ready);
         monitor.set_error(Component::Backup, Some("x".into()));
-        assert!(monitor.is_ready());
+        assert!(monitor.status().ready);
         monitor.set_error(Component::Store, Some("y".into()));
-        assert!(!monitor.is_ready());
+        assert!(!monitor.status().ready);
         assert_eq!(
             status(&monitor),
             r#"{"revision":12,"recordedTo":{"revision":10,"time":"1970-01-01T00:00:00Z"},"lagRevisions":2,"#.to_owned()
-                + r#""gap":{"after":3,"resumedAt":5,"why":"compacted"},"trouble":"y; x"}"#
+                + r#""gap":{"after":3,"resumedAt":5,"why":"compacted"},"trouble":"y; x","ready":false}"#
         );
         let metrics = monitor.metrics().unwrap();
         for line in ["quorate_backup_recorder_recorded_revision 10\n", "quorate_backup_recorder_chunks_total 1\n"] {

@@ -100,26 +100,29 @@ impl Watch {
         let _ = self.requests.try_send(request);
     }
 
-    pub(super) async fn leases(&mut self, ids: &[i64]) -> Result<Vec<Lease>, Error> {
-        match self.query_ttls(ids).await {
-            // A watch can outlive its auth token, so authenticate again.
-            Err(Error::Rpc(status)) if etcd::is_token_stale(&status) => {
-                self.session.log_in().await?;
-                self.query_ttls(ids).await
+    /// Looks up the TTLs of leases. The watch can go on meanwhile.
+    pub(super) fn leases(&self, ids: Vec<i64>) -> impl Future<Output = Result<Vec<Lease>, Error>> + use<> {
+        let session = self.session.clone();
+        async move {
+            match query_ttls(&session, &ids).await {
+                // A watch can outlive its auth token, so authenticate again.
+                Err(Error::Rpc(status)) if etcd::is_token_stale(&status) => {
+                    session.log_in().await?;
+                    query_ttls(&session, &ids).await
+                }
+                response => response,
             }
-            response => response,
         }
     }
+}
 
-    async fn query_ttls(&self, ids: &[i64]) -> Result<Vec<Lease>, Error> {
-        let session = &self.session;
-        let requests = ids.iter().map(|&id| async move {
-            let response = with_timeout(session.call(LeaseTimeToLiveRequest { id, keys: false })).await?;
-            let is_alive = response.ttl >= 0;
-            Ok(Lease { id, ttl_s: if is_alive { response.granted_ttl } else { 0 } })
-        });
-        stream::iter(requests).buffered(CONCURRENT_RPCS_MAX).try_collect().await
-    }
+async fn query_ttls(session: &Session, ids: &[i64]) -> Result<Vec<Lease>, Error> {
+    let requests = ids.iter().map(|&id| async move {
+        let response = with_timeout(session.call(LeaseTimeToLiveRequest { id, keys: false })).await?;
+        let is_alive = response.ttl >= 0;
+        Ok(Lease { id, ttl_s: if is_alive { response.granted_ttl } else { 0 } })
+    });
+    stream::iter(requests).buffered(CONCURRENT_RPCS_MAX).try_collect().await
 }
 
 /// The read is linearizable, so a lagging member responds only after it has caught up.

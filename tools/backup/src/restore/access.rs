@@ -180,7 +180,7 @@ fn replaced_buckets(snapshot: &Reader, state: AccessState) -> Result<Buckets, Er
     }
     if let Some(policy) = state.policy {
         let mut rows = all_rows(snapshot, POLICY_BUCKET)?;
-        // As in the server's snapshots, a fence of zero bytes stops release 0.1.2 from ignoring some of the rules.
+        // As in the server's snapshots, the row begins with two zero bytes if it has the second format.
         match Policy::decode(&policy).map_err(|error| Error::Change(error.into()))?.format() {
             quorate_policy::Format::Empty => rows.remove(POLICY_KEY),
             quorate_policy::Format::V1 => rows.insert(POLICY_KEY.to_vec(), policy.to_vec()),

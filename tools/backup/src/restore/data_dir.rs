@@ -1,7 +1,6 @@
 //! Locks, writes and atomically publishes a restored data directory.
 
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -11,13 +10,9 @@ use quorate_restore::database::{Buckets, Contents, RestoreStats};
 use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
 use super::auth::AuthOptions;
-use super::provenance::{self, DataSource, Provenance, UnrecordedRestore};
+use super::provenance::{self, DataSource, Provenance};
 use super::{Error, Replay, space};
 use crate::changes::RecoveryPoint;
-
-/// Spool directory for the downloaded snapshot. It is inside the data directory, the only path guaranteed to be on the
-/// same file system. It is removed afterwards, or by the next run after a crash.
-const SPOOL_DIR: &str = "quorate-restore.spool";
 
 /// Flags for the new member and its data directory, named as in etcd.
 #[derive(Clone, Debug, clap::Args)]
@@ -49,9 +44,9 @@ pub struct NewMember {
     #[command(flatten)]
     pub auth: AuthOptions,
 
-    /// Set by the operator: `existing` if the member has run before. An empty data directory then means data loss, and
-    /// stale data must not be restored into it
-    #[arg(long, env = "QUORATE_MEMBER_STATE", hide = true, value_name = "STATE")]
+    /// `existing` if the member has run before. An empty data directory then means data loss, so the command succeeds
+    /// without restoring stale data into it
+    #[arg(long, value_name = "STATE", value_parser = ["new", "existing", ""], hide_possible_values = true)]
     pub member_state: Option<String>,
 }
 
@@ -61,8 +56,6 @@ pub struct LockedDataDir {
     cluster: Cluster,
     provenance: Provenance,
     auth: AuthOptions,
-    /// An empty temporary directory on the same file system as the data directory.
-    pub spool: PathBuf,
     /// Buckets to use instead of the snapshot's.
     pub replaced: Buckets,
     /// Holds the lock on the data directory until it is dropped or the process exits.
@@ -78,6 +71,8 @@ pub struct RestoreOutcome {
     pub database_bytes: u64,
     /// The point that the replay reached. `None` without a recovery target.
     pub reached: Option<RecoveryPoint>,
+    /// See [`Replay::keys_with_assumed_ttl`].
+    pub keys_with_assumed_ttl: usize,
 }
 
 impl NewMember {
@@ -89,11 +84,10 @@ impl NewMember {
 
     /// Returns whether to skip the restore, because the data directory is initialized or the member has run before.
     ///
-    /// An initialized directory is an error unless this command has restored it. Any is accepted with `--idempotent`
-    /// and under the operator, whose init container runs the restore again whenever the pod is recreated.
+    /// An initialized directory is an error unless this command has restored it. Any is accepted with `--idempotent`.
     pub fn should_skip(&self, source: &DataSource) -> Result<bool, Error> {
         match self.member_dir() {
-            Some(_) if self.accepts_any_member() => Ok(true),
+            Some(_) if self.idempotent => Ok(true),
             Some(dir) if provenance::matches(&dir, &self.cluster()?, source, &self.auth) => {
                 // With peers, the start script must go on, so that the server gets the data from them.
                 if self.cluster()?.members.len() == 1 && !provenance::has_data(&dir) {
@@ -110,18 +104,9 @@ impl NewMember {
         }
     }
 
-    /// Returns the restore that [`Self::should_skip`] has accepted without knowing its source.
-    pub fn unrecorded_restore(&self) -> Option<UnrecordedRestore> {
-        UnrecordedRestore::find(&self.member_dir()?, &self.cluster().ok()?).filter(|_| !self.accepts_any_member())
-    }
-
     /// Validates the flags, and returns whether the new cluster has other members.
     pub fn has_peers(&self) -> Result<bool, Error> {
         Ok(self.cluster()?.members.len() > 1)
-    }
-
-    fn accepts_any_member(&self) -> bool {
-        self.idempotent || self.member_state.is_some()
     }
 
     fn cluster(&self) -> Result<Cluster, Error> {
@@ -143,16 +128,12 @@ impl NewMember {
         if self.should_skip(source)? {
             return Ok(None);
         }
-        let spool = data_dir.join(SPOOL_DIR);
-        remove_spool(&spool).map_err(to_error)?;
-        DirBuilder::new().mode(0o700).create(&spool).map_err(to_error)?;
         let provenance = Provenance::new(&cluster, source, &self.auth);
         Ok(Some(LockedDataDir {
             data_dir: data_dir.clone(),
             cluster,
             provenance,
             auth: self.auth.clone(),
-            spool,
             replaced: Buckets::new(),
             dirs,
         }))
@@ -160,6 +141,11 @@ impl NewMember {
 }
 
 impl LockedDataDir {
+    /// The download goes here too, because no other directory is known to have enough space.
+    pub fn path(&self) -> &Path {
+        &self.data_dir
+    }
+
     pub fn has_peers(&self) -> bool {
         self.cluster.members.len() > 1
     }
@@ -199,31 +185,14 @@ impl LockedDataDir {
         let contents =
             Contents { last_revision: None, changes, bump_revision, remaining_ttl_s, replaced: self.replaced.clone() };
         let written = staging.write_data(snapshot, &self.cluster, contents, &mut |_| {})?;
+        let keys_with_assumed_ttl = replay.as_ref().map_or(Ok(0), |replay| replay.keys_with_assumed_ttl(snapshot))?;
         let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
         staging.write_wal(&self.cluster)?;
         let to_error = |source| Error::Dir { path: self.data_dir.clone(), source };
         self.provenance.write(&self.data_dir.join(RESTORING)).map_err(to_error)?;
-        // Remove the temporary files first. Once the member directory exists, later runs skip the restore and would
-        // never clean up.
-        remove_spool(&self.spool).map_err(to_error)?;
         staging.publish()?;
         let database_bytes = fs::metadata(self.data_dir.join("member/snap/db")).map_err(to_error)?.len();
-        Ok(RestoreOutcome { written, cluster_id: self.cluster.id, database_bytes, reached })
-    }
-}
-
-impl Drop for LockedDataDir {
-    fn drop(&mut self) {
-        if let Err(error) = remove_spool(&self.spool) {
-            tracing::warn!(path = %self.spool.display(), %error, "can't delete the directory for temporary files");
-        }
-    }
-}
-
-fn remove_spool(spool: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(spool) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+        Ok(RestoreOutcome { written, cluster_id: self.cluster.id, database_bytes, reached, keys_with_assumed_ttl })
     }
 }
 
@@ -343,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_directory_is_refused_for_peer_and_other_cluster_with_or_without_provenance() {
+    fn restored_directory_is_refused_for_peer_and_other_cluster_and_without_provenance() {
         let root = tempfile::tempdir().unwrap();
         let initial_cluster = "a=http://127.0.0.1:2380,b=http://127.0.0.1:2381".to_owned();
         let own = NewMember { initial_cluster, ..new_member(root.path().join("data")) };
@@ -354,7 +323,7 @@ mod tests {
         let skips = || [&own, &peer, &other].map(|member| member.should_skip(&SOURCE).ok());
         assert_eq!(skips(), [Some(true), None, None]);
         fs::remove_file(own.data_dir.join("member/restored-from")).unwrap();
-        assert_eq!(skips(), [Some(true), None, None]);
+        assert_eq!(skips(), [None, None, None]);
     }
 
     #[tokio::test]
@@ -396,28 +365,15 @@ mod tests {
     async fn restore_removes_leftovers_and_locks_out_concurrent_restore() {
         let root = tempfile::tempdir().unwrap();
         let new_member = new_member(root.path().join("data"));
-        for left in ["member.restoring/snap", "quorate-restore.spool"] {
-            fs::create_dir_all(new_member.data_dir.join(left)).unwrap();
-            fs::write(new_member.data_dir.join(left).join("db"), "half").unwrap();
-        }
+        let left = new_member.data_dir.join("member.restoring/snap");
+        fs::create_dir_all(&left).unwrap();
+        fs::write(left.join("db"), "half").unwrap();
         let prepared = new_member.prepare(&SOURCE).unwrap().unwrap();
         assert!(matches!(new_member.prepare(&SOURCE), Err(Error::Restore(quorate_restore::Error::Locked(_)))));
-        assert_eq!(names(&prepared.spool), [""; 0]);
         let huge = prepared.check_space(u64::MAX / 4, 0).unwrap_err();
         assert_eq!(huge.reason(), crate::report::Reason::NoSpace);
         prepared.restore(snapshot(4), Some(100), None, None).await.unwrap();
         assert_eq!(rows(&new_member).last().unwrap().0, Revision::new(104, 0).to_bytes());
-        assert_eq!(names(&new_member.data_dir), ["member"]);
-    }
-
-    #[test]
-    fn kill_after_completed_restore_leaves_no_temp_files() {
-        let root = tempfile::tempdir().unwrap();
-        let new_member = new_member(root.path().join("data"));
-        let prepared = new_member.prepare(&SOURCE).unwrap().unwrap();
-        fs::write(prepared.spool.join("snapshot.db"), "large").unwrap();
-        prepared.write(&snapshot(4), None, None, None).unwrap();
-        std::mem::forget(prepared);
         assert_eq!(names(&new_member.data_dir), ["member"]);
     }
 

@@ -63,6 +63,8 @@ pub enum Error {
     Authentication,
     #[error("the password of root can't be replaced")]
     RootPassword(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("the snapshot has a malformed user or role")]
+    Account(#[source] prost::DecodeError),
     #[error("no complete snapshot was received")]
     Incomplete,
     #[error(
@@ -109,7 +111,7 @@ impl Error {
             Self::Transfer(error) => error.reason(),
             Self::File { source, .. } => store::reason(&source.0),
             Self::ChangesMissing(_) | Self::Restore(quorate_restore::Error::Compacted { .. }) => Reason::ChangesMissing,
-            Self::Snapshot(_) | Self::Checksum => Reason::BackupDamaged,
+            Self::Snapshot(_) | Self::Account(_) | Self::Checksum => Reason::BackupDamaged,
             Self::ChunkStore(error) => error.reason(),
             Self::Change(error) | Self::Restore(quorate_restore::Error::Changes(error)) => {
                 error.downcast_ref::<ChunkStoreError>().map_or(Reason::Other, ChunkStoreError::reason)

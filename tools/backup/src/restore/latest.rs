@@ -312,7 +312,7 @@ mod tests {
             let (id, file) = (format!("{cluster:x}-{revision}"), tempfile::NamedTempFile::new().unwrap());
             std::fs::write(file.path(), "data").unwrap();
             let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
-            let uploaded = transfer::upload(&*self.0, &id, "one", file.path(), &encoding).await.unwrap();
+            let uploaded = transfer::upload(&*self.0, &id, "one", file.reopen().unwrap(), &encoding).await.unwrap();
             let manifest = transfer::tests::manifest(&id, uploaded, &encoding);
             let manifest = Manifest { cluster_id: format!("{cluster:x}"), revision, taken, ..manifest };
             self.put(&layout::manifest(&id), manifest.into_json().unwrap()).await;

@@ -25,5 +25,5 @@ pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome};
 pub use error::Error;
 pub use latest::{SelectedState, StateSelector};
 pub use provenance::DataSource;
-pub use replay::{Replay, ReplayBase, await_recorder, verify_replay};
+pub use replay::{LOST_LEASE_TTL_S, Replay, ReplayBase, await_recorder, verify_replay};
 pub use select::{BackupSelector, SelectedBackup, TargetTime, choose};

@@ -1,21 +1,23 @@
 //! Replays the change log on top of a snapshot, for point-in-time recovery.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::error::Error as StdError;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::StreamExt;
 use jiff::Timestamp;
+use prost::Message;
 use quorate_format::bbolt::{self, Reader};
 use quorate_format::revision::RevisionKey;
+use quorate_proto::mvccpb::KeyValue;
 use quorate_restore::database::{Change, Changes};
 use tokio::sync::mpsc;
 
 use super::Error;
 use crate::changes::{
     Chunk, ChunkChain, ChunkName, ChunkRelevance, ChunkStore, ChunkStoreError, Lease, RecoveryPoint, RecoveryTarget,
-    RowDigest,
+    Row, RowDigest,
 };
 use crate::report::Reason;
 
@@ -23,7 +25,7 @@ use crate::report::Reason;
 const QUEUED_MAX: usize = 1;
 
 /// Fallback TTL for a lease that was gone before the recorder could query it. Its keys are deleted when it expires.
-const LOST_LEASE_TTL_S: i64 = 60;
+pub const LOST_LEASE_TTL_S: i64 = 60;
 
 /// The recorder is considered stopped if the change log's last timestamp is older than this. Even for an idle cluster,
 /// it stores a chunk at least once a minute.
@@ -79,6 +81,35 @@ pub struct Replay {
     chunks: mpsc::Receiver<Result<(ChunkName, Chunk), ChunkStoreError>>,
     ready: VecDeque<Change>,
     has_ended: bool,
+    lost: LostLeases,
+}
+
+/// The leases whose TTLs weren't recorded, and the keys that are attached to them at this point of the replay.
+#[derive(Default)]
+struct LostLeases {
+    ids: HashSet<i64>,
+    keys: HashMap<Vec<u8>, i64>,
+}
+
+impl LostLeases {
+    fn add(&mut self, leases: &[Lease], rows: &[Row]) {
+        for lease in leases {
+            match lease.ttl_s {
+                0 => self.ids.insert(lease.id),
+                _ => self.ids.remove(&lease.id),
+            };
+        }
+        if self.ids.is_empty() {
+            return self.keys.clear();
+        }
+        // A tombstone has no lease.
+        for pair in rows.iter().filter_map(|row| KeyValue::decode(row.value.clone()).ok()) {
+            match self.ids.contains(&pair.lease) {
+                true => self.keys.insert(pair.key.to_vec(), pair.lease),
+                false => self.keys.remove(&pair.key[..]),
+            };
+        }
+    }
 }
 
 impl Replay {
@@ -115,6 +146,7 @@ impl Replay {
             chunks,
             ready: VecDeque::new(),
             has_ended: false,
+            lost: LostLeases::default(),
         }
     }
 
@@ -128,6 +160,17 @@ impl Replay {
     /// Returns the base for a replay that continues this one. Must be called after the last change.
     pub fn next_base(&self) -> ReplayBase {
         ReplayBase { revision: self.chain.reached().revision, link: self.chain.link() }
+    }
+
+    /// Returns the number of keys whose lease gets [`LOST_LEASE_TTL_S`], because neither the changes nor the snapshot
+    /// have its TTL. Must be called after the last change.
+    pub fn keys_with_assumed_ttl(&self, snapshot: &Reader) -> Result<usize, bbolt::Error> {
+        let (stored, mut count) = (snapshot.bucket(b"lease")?, 0);
+        for id in self.lost.keys.values().filter(|id| self.lost.ids.contains(id)) {
+            let row = stored.as_ref().map_or(Ok(None), |leases| leases.get(&id.to_be_bytes()))?;
+            count += usize::from(row.is_none());
+        }
+        Ok(count)
     }
 
     /// Returns the point reached, as an error if it falls short of the target. Must be called after the last change.
@@ -188,6 +231,7 @@ impl Changes for Replay {
                 ChunkRelevance::AfterGap => self.has_ended = true,
                 ChunkRelevance::Needed => {
                     let (leases, rows) = self.chain.append(chunk);
+                    self.lost.add(&leases, &rows);
                     self.ready.extend(leases.into_iter().map(lease));
                     self.ready.extend(rows.into_iter().map(|row| Change::Row { key: row.key, value: row.value }));
                 }
@@ -201,5 +245,23 @@ fn lease(lease: Lease) -> Change {
     match lease.ttl_s {
         0 => Change::LostLease { id: lease.id, ttl_s: LOST_LEASE_TTL_S },
         ttl_s => Change::Lease { id: lease.id, ttl_s },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_that_are_still_attached_to_a_lost_lease_count() {
+        let row = |key: &'static str, lease| {
+            let pair = KeyValue { key: key.into(), lease, ..KeyValue::default() };
+            Row { key: bytes::Bytes::new(), value: pair.encode_to_vec().into() }
+        };
+        let (mut lost, leases) = (LostLeases::default(), [(1, 0), (2, 30)].map(|(id, ttl_s)| Lease { id, ttl_s }));
+        lost.add(&leases, &[row("held", 1), row("released", 1), row("known", 2), row("released", 0)]);
+        assert_eq!(lost.keys, [(b"held".to_vec(), 1)].into());
+        lost.add(&[Lease { id: 1, ttl_s: 5 }], &[]);
+        assert!(lost.keys.is_empty());
     }
 }

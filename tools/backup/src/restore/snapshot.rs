@@ -1,5 +1,6 @@
 //! Downloads a snapshot: a database followed by its SHA-256, as members send it and `etcdctl snapshot save` writes it.
 
+use std::fs::File;
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
@@ -9,10 +10,9 @@ use futures::stream::BoxStream;
 use futures::{Stream, stream};
 use object_store::path::Path as Location;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
-use quorate_format::private_file;
+use quorate_format::bbolt::Reader;
 use quorate_proto::etcdserverpb::{SnapshotRequest, StatusRequest, maintenance_client::MaintenanceClient};
 use sha2::{Digest, Sha256};
-use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tokio_stream::StreamExt as _;
 
@@ -43,17 +43,23 @@ pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
     Ok(MemberInfo { cluster_id: header.cluster_id, member_id: header.member_id, database_bytes })
 }
 
-/// Downloads a member's snapshot, verifies and strips the trailing checksum, and writes the database to `path`. The
-/// file is temporary, so it isn't fsynced.
-pub async fn fetch(member: &Session, database_bytes: u64, path: &Path) -> Result<(), Error> {
-    write(request(member, database_bytes).await?, None, path).await
+/// Creates a file without a name in `dir`, so that not even a killed process leaves its contents behind.
+pub fn temporary_file(dir: &Path) -> Result<File, Error> {
+    tempfile::tempfile_in(dir).map_err(|source| Error::Dir { path: dir.to_owned(), source })
 }
 
-/// Like [`fetch`], but writes to an empty file in `dir`, after a check of the free space.
-pub async fn fetch_into(member: &Session, file: std::fs::File, dir: &Path) -> Result<(), Error> {
+/// Downloads a member's snapshot, verifies and strips the trailing checksum, and returns the database as a
+/// [`temporary_file`] in `dir`.
+pub async fn fetch(member: &Session, database_bytes: u64, dir: &Path) -> Result<File, Error> {
+    let file = temporary_file(dir)?;
+    write(request(member, database_bytes).await?, None, file, dir).await
+}
+
+/// Like [`fetch`], but checks the free space first, and opens the database.
+pub async fn open(member: &Session, dir: &Path) -> Result<Reader, Error> {
     let database_bytes = member_info(member).await?.database_bytes;
     super::space::check(dir, database_bytes)?;
-    write_to(File::from_std(file), request(member, database_bytes).await?, dir).await
+    Ok(Reader::new(fetch(member, database_bytes, dir).await?)?)
 }
 
 async fn request(member: &Session, database_bytes: u64) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
@@ -71,9 +77,9 @@ fn start_timeout(database_bytes: u64) -> Duration {
     etcd::scan_timeout(STALL_TIMEOUT, database_bytes)
 }
 
-/// Downloads a snapshot file from the object store and writes its database to `path`. Uses range requests, because a
-/// single request for a large file would exceed the request timeout.
-pub async fn download(store: &dyn ObjectStore, name: &str, path: &Path) -> Result<(), Error> {
+/// Like [`fetch`], for a snapshot file in the object store. Uses range requests, because a single request for a large
+/// file would exceed the request timeout.
+pub async fn download(store: &dyn ObjectStore, name: &str, dir: &Path) -> Result<File, Error> {
     let to_error = |error| Error::File { name: name.to_owned(), source: ClientError(error) };
     let location = &Location::from(name);
     let found = &store.head(location).await.map_err(to_error)?;
@@ -85,31 +91,19 @@ pub async fn download(store: &dyn ObjectStore, name: &str, path: &Path) -> Resul
     });
     // A truncated object is corrupt. Unlike with an interrupted stream from a member, retrying can't help.
     let as_corruption = |error| if matches!(error, Error::Incomplete) { Error::Checksum } else { error };
-    write(pieces, Some(found.size), path).await.map_err(as_corruption)
+    write(pieces, Some(found.size), temporary_file(dir)?, dir).await.map_err(as_corruption)
 }
 
 async fn write<P: AsRef<[u8]>>(
     pieces: impl Stream<Item = Result<P, Error>>,
     total_bytes: Option<u64>,
-    path: &Path,
-) -> Result<(), Error> {
+    file: File,
+    dir: &Path,
+) -> Result<File, Error> {
     let mut progress = Progress::start("downloading the snapshot", total_bytes);
     let pieces = pieces.map(|piece| piece.inspect(|piece| progress.add(piece.as_ref().len())));
-    let file = private_file::create(path).map_err(|source| Error::Dir { path: path.to_owned(), source })?;
-    let written = write_to(File::from_std(file), pieces, path).await;
-    if written.is_err() {
-        // Delete the partial file to free its path and disk space. If that fails, the next attempt reports an error.
-        let _ = tokio::fs::remove_file(path).await;
-    }
-    written
-}
-
-async fn write_to<P: AsRef<[u8]>>(
-    mut file: File,
-    pieces: impl Stream<Item = Result<P, Error>>,
-    path: &Path,
-) -> Result<(), Error> {
-    let to_error = |source| Error::Dir { path: path.to_owned(), source };
+    let to_error = |source| Error::Dir { path: dir.to_owned(), source };
+    let mut file = tokio::fs::File::from_std(file);
     let mut pieces = pin!(pieces);
     let mut checksum = Sha256::new();
     // Hold back the last 32 bytes until more arrive: they may be the checksum.
@@ -127,7 +121,7 @@ async fn write_to<P: AsRef<[u8]>>(
         return Err(Error::Incomplete);
     }
     let actual: [u8; CHECKSUM_BYTES] = checksum.finalize().into();
-    if tail == actual { Ok(()) } else { Err(Error::Checksum) }
+    if tail == actual { Ok(file.into_std().await) } else { Err(Error::Checksum) }
 }
 
 #[cfg(test)]
@@ -152,12 +146,12 @@ mod tests {
             [("whole", whole, true), ("bare", database.clone(), false), ("altered", altered, false)]
         {
             store.put(&Location::from(name), bytes.into()).await.unwrap();
-            let path = dir.path().join(name);
-            let result = download(&store, name, &path).await;
-            assert_eq!(result.is_ok(), is_good, "{name}: {result:?}");
-            assert_eq!(std::fs::read(&path).ok(), is_good.then(|| database.clone()), "{name}");
+            let result = download(&store, name, dir.path()).await;
+            assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);
+            let bytes = result.ok().map(|file| file.metadata().unwrap().len());
+            assert_eq!(bytes, is_good.then_some(database.len() as u64), "{name}");
         }
-        let absent = download(&store, "absent", &dir.path().join("absent")).await.unwrap_err();
+        let absent = download(&store, "absent", dir.path()).await.unwrap_err();
         assert_eq!(absent.reason(), crate::report::Reason::BackupMissing, "{absent}");
     }
 }

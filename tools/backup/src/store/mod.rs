@@ -113,7 +113,6 @@ pub enum IfMissing {
     /// Fail, because the directory may be on a file system that isn't mounted.
     Fail,
     Create,
-    CreateAndWarn,
 }
 
 /// Opens a store. The names of its objects are relative to the URL's path.
@@ -253,13 +252,6 @@ fn open_local(url: &str, parsed: &url::Url, if_missing: IfMissing) -> Result<Arc
     match if_missing {
         IfMissing::Create => std::fs::create_dir_all(&path).map_err(to_error)?,
         _ if path.try_exists().map_err(to_error)? => {}
-        IfMissing::CreateAndWarn => {
-            std::fs::create_dir_all(&path).map_err(to_error)?;
-            tracing::warn!(
-                path = %path.display(),
-                "created the store's directory: check that its volume is mounted, or add --create-store"
-            );
-        }
         IfMissing::Fail => return Err(Error::Missing(path)),
     }
     let store = object_store::local::LocalFileSystem::new_with_prefix(&path);

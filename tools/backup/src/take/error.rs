@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::report::Reason;
-use crate::{catalogue, contents, etcd, restore, store, transfer};
+use crate::{catalogue, contents, encryption, etcd, restore, store, transfer};
 
 /// An error from taking a backup.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +43,8 @@ pub enum Error {
     #[error(transparent)]
     Snapshot(#[from] restore::Error),
     #[error(transparent)]
+    Encryption(#[from] encryption::Error),
+    #[error(transparent)]
     Etcd(#[from] etcd::Error),
     #[error(transparent)]
     Transfer(#[from] transfer::Error),
@@ -65,6 +67,7 @@ impl Error {
             Self::Stopped => Reason::Stopped,
             Self::Snapshot(error) => error.reason(),
             Self::Rpc { status, .. } | Self::Hash { status, .. } => etcd::reason(status),
+            Self::Encryption(error) => error.reason(),
             Self::Etcd(error) => error.reason(),
             Self::Transfer(error) => error.reason(),
             Self::Catalogue(error) => error.reason(),

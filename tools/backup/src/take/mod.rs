@@ -13,7 +13,6 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use object_store::ObjectStore;
 use quorate_format::bbolt::Reader;
-use quorate_format::private_file;
 use rand::distr::{Alphanumeric, SampleString};
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +21,7 @@ use crate::etcd::ClusterAccess;
 use crate::manifest::{self, Manifest};
 use crate::report::Reason;
 use crate::restore::AuthState;
-use crate::{catalogue, layout, store, transfer};
+use crate::{catalogue, encryption, layout, store, transfer};
 
 pub use error::Error;
 
@@ -40,10 +39,10 @@ pub struct BackupSpec<'a> {
     pub id: &'a str,
     pub series: Option<&'a str>,
     pub branch: Option<&'a str>,
-    /// Whether any backup of this cluster and branch with this ID counts as success.
+    /// Whether any backup of this cluster and branch with this ID counts as success. By default it must have all
+    /// writes, so that a schedule with a constant `--id` fails.
     pub is_idempotent: bool,
-    /// Whether the command has all flags that release 90d04af5 required.
-    pub is_long_form: bool,
+    pub allows_plaintext: bool,
     pub allows_no_quorum: bool,
     pub spool: &'a Path,
     pub encoding: Encoding,
@@ -51,12 +50,6 @@ pub struct BackupSpec<'a> {
 }
 
 impl BackupSpec<'_> {
-    /// Returns whether an existing backup may lack later writes. By default it may not, so that a schedule with a
-    /// constant `--id` fails.
-    fn accepts_older(&self) -> bool {
-        self.is_idempotent || self.is_long_form
-    }
-
     fn can_read_back(&self) -> bool {
         self.encoding.recipients.is_empty() || !self.keys.identities.is_empty()
     }
@@ -87,23 +80,18 @@ pub async fn take(
     stop: &CancellationToken,
 ) -> Result<CompletedBackup, Error> {
     let attempt = Alphanumeric.sample_string(&mut rand::rng(), 8);
-    // The file name is unique because concurrent runs may share the spool directory.
-    let file = spec.spool.join(format!("quorate-backup-{attempt}.db"));
     match catalogue::read(store, spec.id).await {
         Ok(manifest) => {
-            let checked = stop.run_until_cancelled(check_existing(store, manifest, spec, &file)).await;
-            remove_spool_file(&file);
-            return checked.ok_or(Error::Stopped)?;
+            return stop.run_until_cancelled(check_existing(store, manifest, spec)).await.ok_or(Error::Stopped)?;
         }
         Err(catalogue::Error::Missing(_)) => {}
         Err(error) => return Err(error.into()),
     }
     let may_be_committed = Cell::new(false);
     let result = tokio::select! {
-        result = run_attempt(store, spec, &attempt, &file, &may_be_committed) => result,
+        result = run_attempt(store, spec, &attempt, &may_be_committed) => result,
         () = stop.cancelled() => Err(Error::Stopped),
     };
-    remove_spool_file(&file);
     let cleanup = async {
         match &result {
             Ok(backup) => catalogue::delete_other_attempts(store, &backup.manifest).await,
@@ -124,19 +112,16 @@ async fn check_existing(
     store: &dyn ObjectStore,
     manifest: Manifest,
     spec: &BackupSpec<'_>,
-    file: &Path,
 ) -> Result<CompletedBackup, Error> {
     let live = match spec.cluster_id {
-        Some(_) if spec.accepts_older() => None,
+        Some(_) if spec.is_idempotent => None,
         _ => source::live_cluster(spec).await,
     };
     let existing = accept_existing(manifest, spec, live)?;
     if !spec.is_idempotent {
         transfer::check_parts(store, &existing.manifest).await?;
-    }
-    if !spec.accepts_older() {
         let live_auth = source::live_auth(spec).await;
-        if !has_current_auth(store, &existing.manifest, spec, live_auth, file).await? {
+        if !has_current_auth(store, &existing.manifest, spec, live_auth).await? {
             return Err(already_exists(existing.manifest));
         }
     }
@@ -150,7 +135,6 @@ async fn has_current_auth(
     manifest: &Manifest,
     spec: &BackupSpec<'_>,
     live: Option<AuthState>,
-    file: &Path,
 ) -> Result<bool, Error> {
     if live == Some(AuthState::INITIAL) {
         return Ok(true);
@@ -158,9 +142,9 @@ async fn has_current_auth(
     if live.is_none() || !spec.can_read_back() {
         return Ok(false);
     }
-    let spool = private_file::create(file).map_err(|source| Error::Spool { path: file.to_owned(), source })?;
-    transfer::download(store, manifest, &spec.keys, spool).await?;
-    Ok(Reader::open(file).is_ok_and(|database| AuthState::read(&database).ok() == live))
+    let file = tempfile::tempfile_in(spec.spool).map_err(|source| Error::Spool { path: spec.spool.into(), source })?;
+    let file = transfer::download(store, manifest, &spec.keys, file).await?;
+    Ok(Reader::new(file).is_ok_and(|database| AuthState::read(&database).ok() == live))
 }
 
 /// Succeeds if the manifest describes the backup that `spec` asks for.
@@ -173,8 +157,8 @@ fn accept_existing(
     let is_same_cluster = cluster_id.is_none_or(|id| format!("{id:x}") == manifest.cluster_id)
         && manifest.branch.as_deref() == spec.branch;
     let has_same_flags = manifest.series.as_deref() == spec.series && manifest.encryption == spec.encoding.encryption();
-    let is_recent = spec.accepts_older() || live.is_some_and(|live| live.revision == manifest.revision);
-    match is_same_cluster && is_recent && (has_same_flags || spec.is_idempotent) {
+    let is_recent = live.is_some_and(|live| live.revision == manifest.revision);
+    match is_same_cluster && (spec.is_idempotent || is_recent && has_same_flags) {
         true => Ok(CompletedBackup { manifest, existed: true, warning: None }),
         false => Err(already_exists(manifest)),
     }
@@ -188,12 +172,12 @@ async fn run_attempt(
     store: &dyn ObjectStore,
     spec: &BackupSpec<'_>,
     attempt: &str,
-    file: &Path,
     may_be_committed: &Cell<bool>,
 ) -> Result<CompletedBackup, Error> {
     let started = Timestamp::now();
-    let snapshot = source::fetch(spec, file).await?;
-    let uploaded = transfer::upload(store, spec.id, attempt, file, &spec.encoding).await?;
+    let snapshot = source::fetch(spec).await?;
+    encryption::admit(store, spec.encoding.encryption(), spec.allows_plaintext).await?;
+    let uploaded = transfer::upload(store, spec.id, attempt, snapshot.file, &spec.encoding).await?;
     let mut manifest = Manifest {
         format: manifest::format(spec.branch),
         id: spec.id.to_owned(),
@@ -246,14 +230,6 @@ async fn commit(store: &dyn ObjectStore, manifest: &Manifest) -> Result<Option<M
     }
 }
 
-fn remove_spool_file(path: &Path) {
-    if let Err(error) = std::fs::remove_file(path)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        tracing::warn!(path = %path.display(), %error, "can't delete the temporary snapshot file");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use object_store::ObjectStoreExt;
@@ -268,7 +244,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), [7; 4096]).unwrap();
         let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
-        let uploaded = transfer::upload(store, "id", attempt, file.path(), &encoding).await.unwrap();
+        let uploaded = transfer::upload(store, "id", attempt, file.reopen().unwrap(), &encoding).await.unwrap();
         transfer::tests::manifest("id", uploaded, &encoding)
     }
 
@@ -292,7 +268,7 @@ mod tests {
             series: None,
             branch: None,
             is_idempotent: true,
-            is_long_form: false,
+            allows_plaintext: false,
             allows_no_quorum: false,
             spool,
             encoding,
@@ -345,13 +321,13 @@ mod tests {
         let parts = dir.path().join("backups/id/one");
 
         std::fs::write(parts.join("00000"), [8; 4096]).unwrap();
-        let compared = has_current_auth(&store, &manifest, &spec, live, &dir.path().join("first.db")).await;
+        let compared = has_current_auth(&store, &manifest, &spec, live).await;
         assert_eq!(compared.unwrap_err().reason(), Reason::BackupDamaged);
 
         // Opening the part now fails with ENOTDIR.
         std::fs::remove_dir_all(&parts).unwrap();
         std::fs::write(&parts, "").unwrap();
-        let compared = has_current_auth(&store, &manifest, &spec, live, &dir.path().join("second.db")).await;
+        let compared = has_current_auth(&store, &manifest, &spec, live).await;
         assert_eq!(compared.unwrap_err().reason(), Reason::StoreUnavailable);
     }
 

@@ -1,6 +1,7 @@
 //! Chooses a member, downloads its snapshot, and compares the snapshot's hash with the member's.
 
 use std::cmp::Reverse;
+use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use quorate_proto::etcdserverpb::{AuthStatusRequest, HashKvRequest, ResponseHead
 use quorate_rpc::Connection;
 use tonic::Status;
 
-use super::{BackupSpec, Error, HASH_NOT_COMPARED, LiveCluster, remove_spool_file};
+use super::{BackupSpec, Error, HASH_NOT_COMPARED, LiveCluster};
 use crate::contents;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::manifest::KvHash;
@@ -34,6 +35,8 @@ const LAG_MAX: u64 = 10_000;
 
 /// A downloaded snapshot with a valid checksum.
 pub(super) struct Snapshot {
+    /// The database, in a file without a name.
+    pub(super) file: File,
     pub(super) cluster_id: u64,
     pub(super) has_leader: bool,
     pub(super) member_id: u64,
@@ -55,8 +58,8 @@ struct Candidate {
     status: StatusResponse,
 }
 
-/// Downloads a snapshot to `path`, from the first member that provides one.
-pub(super) async fn fetch(spec: &BackupSpec<'_>, path: &Path) -> Result<Snapshot, Error> {
+/// Downloads a snapshot from the first member that provides one.
+pub(super) async fn fetch(spec: &BackupSpec<'_>) -> Result<Snapshot, Error> {
     let mut last_error = Error::Unavailable("no endpoint was given".to_owned());
     let started = Instant::now();
     let mut backoff = STARTUP_BACKOFF;
@@ -70,7 +73,7 @@ pub(super) async fn fetch(spec: &BackupSpec<'_>, path: &Path) -> Result<Snapshot
         };
         for candidate in candidates {
             let endpoint = candidate.endpoint.clone();
-            match fetch_from(candidate, spec.spool, path).await {
+            match fetch_from(candidate, spec.spool).await {
                 Ok(snapshot) => return Ok(snapshot),
                 // Don't fail over: another member's snapshot may be fine, but this member's corruption must be
                 // reported.
@@ -146,9 +149,8 @@ async fn query_status(members: &ClusterAccess, endpoint: &str) -> Result<Candida
     }
 }
 
-async fn fetch_from(candidate: Candidate, spool: &Path, path: &Path) -> Result<Snapshot, Error> {
+async fn fetch_from(candidate: Candidate, spool: &Path) -> Result<Snapshot, Error> {
     let Candidate { endpoint, session, header, status } = candidate;
-    remove_spool_file(path);
     let to_error = |error| match error {
         restore::Error::Dir { path, source } => Error::Spool { path, source },
         error => error.into(),
@@ -157,9 +159,10 @@ async fn fetch_from(candidate: Candidate, spool: &Path, path: &Path) -> Result<S
     let [database_bytes, in_use_bytes] =
         [status.db_size, status.db_size_in_use].map(|bytes| bytes.max(0).cast_unsigned());
     space::check(spool, in_use_bytes).map_err(to_error)?;
-    snapshot::fetch(&session, database_bytes, path).await.map_err(to_error)?;
+    let file = snapshot::fetch(&session, database_bytes, spool).await.map_err(to_error)?;
     let taken = Timestamp::now();
-    let reader = Reader::open(path).map_err(contents::Error::from)?;
+    let shared = file.try_clone().map_err(|source| Error::Spool { path: spool.to_owned(), source })?;
+    let reader = Reader::new(shared).map_err(contents::Error::from)?;
     let contents = contents::of(&reader).map_err(contents::Error::from)?;
     tracing::info!(endpoint, revision = contents.revision, "comparing the snapshot's hash with the member's");
     let timeout = etcd::scan_timeout(HASH_TIMEOUT, database_bytes);
@@ -186,6 +189,7 @@ async fn fetch_from(candidate: Candidate, spool: &Path, path: &Path) -> Result<S
     let StatusResponse { version, raft_term, leader, .. } = status;
     let (has_leader, is_hash_compared) = (leader != 0, reported.is_some());
     Ok(Snapshot {
+        file,
         cluster_id,
         has_leader,
         member_id,

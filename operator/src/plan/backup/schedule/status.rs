@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use jiff::SignedDuration;
+
 use super::{ObservedSchedule, ScheduleDecision};
 use crate::crd::rehearsal::{REHEARSED, RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::{
@@ -13,6 +15,8 @@ use crate::plan::readiness::{self, Readiness};
 /// Number of revisions by which the PITR recorder may lag before the status reports it. Includes revisions buffered for
 /// the next upload.
 const MAX_RECORDER_LAG: i64 = 100_000;
+/// A backup appears in the store shortly after the time at which it has finished.
+const COMMIT_TIME: SignedDuration = SignedDuration::from_secs(5);
 
 pub(super) fn update_recorder(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecision) {
     let status = &mut decision.status;
@@ -35,7 +39,11 @@ pub(super) fn update_recorder(observed: &ObservedSchedule<'_>, decision: &mut Sc
             let gap = reported.gap.clone().or(previous_gap);
             // Without the changes of users, a restore would bring revoked passwords back.
             let access = reported.access_trouble.as_ref().map(|why| format!("users and roles aren't recorded: {why}"));
-            match reported.trouble.clone().or(access) {
+            // A missing backup is no trouble while the first one is expected, or if one has finished since the search.
+            let is_settled = reported.no_backup_at.is_some_and(|searched| {
+                status.last_success.as_ref().is_none_or(|last| searched.duration_since(last.finished.0) <= COMMIT_TIME)
+            });
+            match reported.trouble.clone().filter(|_| !(reported.ready && is_settled)).or(access) {
                 Some(problem) => new_status(RecorderPhase::Behind, Some(problem), gap),
                 None if reported.lag_revisions > MAX_RECORDER_LAG => {
                     new_status(RecorderPhase::Behind, Some("the recorder is catching up".to_owned()), gap)
@@ -134,5 +142,34 @@ fn rehearsed(drill: &RehearsalStatus) -> (&'static str, &'static str, &str) {
         (RehearsalPhase::Failed, _) => ("False", "RehearsalFailed", detail),
         (RehearsalPhase::Running, Some(_)) => ("True", "Running", "another restore drill is running"),
         (RehearsalPhase::Running, None) => ("Unknown", "Running", "the first restore drill is running"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::next;
+    use super::super::tests::{completed, observed_at, schedule};
+    use super::*;
+    use crate::observe::follower::RecorderReport;
+
+    #[test]
+    fn missing_backup_is_trouble_only_if_it_was_searched_after_the_last_one() {
+        let schedule = schedule(json!({"recorder": {}}), json!({}));
+        let backups = [completed("s-1", "2026-11-28T05:00:20Z", 7)];
+        for (backups, searched, ready, expected) in [
+            (&backups[..0], "05:00:10", true, RecorderPhase::Waiting),
+            (&backups[..], "05:00:10", true, RecorderPhase::Recording),
+            (&backups[..], "05:00:10", false, RecorderPhase::Behind),
+            (&backups[..], "05:00:30", true, RecorderPhase::Behind),
+        ] {
+            let no_backup_at = format!("2026-11-28T{searched}Z").parse().ok();
+            let trouble = Some("there is no backup yet".to_owned());
+            let recorder = Some(Ok(RecorderReport { trouble, no_backup_at, ready, ..RecorderReport::default() }));
+            let observed =
+                ObservedSchedule { recorder, ..observed_at(&schedule, "2026-11-28T05:00:31Z", backups.to_vec()) };
+            assert_eq!(next(&observed).status.recorder.unwrap().phase, expected, "{searched}");
+        }
     }
 }

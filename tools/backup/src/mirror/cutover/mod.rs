@@ -1,6 +1,5 @@
 //! The cut-over (cutover, switchover) that ends a migration: lets the target catch up, verifies that it equals the
-//! source, and stops mirroring. [`accounts`] reports changes to users and roles, which the mirror misses.
-//! [`policy`] copies quotas and user limits.
+//! source, and stops mirroring. [`accounts`] copies users and roles, and [`policy`] quotas and user limits.
 
 mod accounts;
 pub(super) mod policy;
@@ -10,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+pub use self::accounts::AccountCopier;
 use super::apply::Applier;
 use super::divergence::Divergence;
-use super::error::Error;
+use super::error::{Error, Side};
 use super::lease::{marked_revision, marker_id, marker_ttl_s};
 use super::lease_keepalive::LeaseRenewer;
 use super::member::{LeaseTtl, Member};
@@ -34,7 +34,7 @@ pub struct Cutover {
     /// Number of leases. Their TTLs count from the cut-over.
     pub leases: usize,
     pub took_ms: u64,
-    /// How the target's users, roles, quotas, user limits and lease TTLs may differ from the source's.
+    /// How the target's auth setting, quotas and user limits differ from the source's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -49,34 +49,76 @@ pub enum CutoverRejection {
     Busy { lag: i64 },
     #[error(
         "the target is compacted at revision {target}, the source only at {source_revision}: they can be compared when \
-         the source is compacted at {target} or later (turn off automatic compaction in the target)"
+         the source is compacted at {target} or later (give the target the source's quota, and no automatic compaction)"
     )]
     Compacted { target: i64, source_revision: i64 },
+    #[error(
+        "the target would renew the copied leases for a day instead of their TTL: restart its members with \
+         --feature-gates=LeaseCheckpoint=true, or etcd 3.5 with --experimental-enable-lease-checkpoint and \
+         --experimental-enable-lease-checkpoint-persist"
+    )]
+    ExtendedLeases,
+    #[error("the users and roles of the {side} can't be read from a snapshot, for which --spool needs space: {why}")]
+    NoSnapshot { side: Side, why: String },
+    #[error("the source's users or roles have changed during the cut-over: try again")]
+    UsersChanged,
+    #[error(
+        "the mirror's user {0:?} has another password or no role root in the source, so copying it would lock the \
+         mirror out of the target: restart the mirror with --keep-user for it, or with credentials that both accept"
+    )]
+    LockedOut(String),
+    #[error("authentication was enabled in the source after the copy: run `etcdctl auth enable` in the target")]
+    AuthDisabled,
+    #[error("passwords have changed in the source, and etcd 3.4 can't take them over: upgrade the target")]
+    OldTarget,
+}
+
+impl CutoverRejection {
+    /// Returns the name in the response.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Busy { .. } => "Busy",
+            Self::Compacted { .. } => "Compacted",
+            Self::ExtendedLeases => "ExtendedLeases",
+            Self::NoSnapshot { .. }
+            | Self::UsersChanged
+            | Self::LockedOut(_)
+            | Self::AuthDisabled
+            | Self::OldTarget => "UsersDiffer",
+        }
+    }
 }
 
 impl Applier {
     /// Performs the cut-over, after which the mirror never writes to the target's keys. The source can't be fenced, so
     /// this only checks that it receives no writes before and during the comparison.
-    pub(super) async fn cut_over(&mut self) -> Result<Result<Cutover, CutoverRejection>, Error> {
+    pub(super) async fn cut_over(
+        &mut self,
+        copier: &AccountCopier,
+    ) -> Result<Result<Cutover, CutoverRejection>, Error> {
         let started = Instant::now();
         if let Err(busy) = self.catch_up(started + QUIESCE_TIMEOUT).await? {
             return Ok(Err(busy));
         }
         let revision = self.applied();
-        let accounts = accounts::compare(&self.source, &self.target);
-        let (compared, leases, warning) =
-            tokio::try_join!(self.compare_hashes(revision), self.sync_and_renew_leases(), accounts)?;
+        let (compared, leases) = tokio::try_join!(self.compare_hashes(revision), self.sync_and_renew_leases())?;
         let (hash, compact_revision) = match compared {
             Ok(compared) => compared,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let policy_warning = policy::copy(&self.source, &self.target).await?;
-        let warnings = [warning, policy_warning, self.check_renewal().await?];
+        if self.keeps_extended_leases().await? {
+            return Ok(Err(CutoverRejection::ExtendedLeases));
+        }
+        let copied = match copier.copy(&self.source, &self.target).await? {
+            Ok(copied) => copied,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let warnings = [copied.warning, policy::copy(&self.source, &self.target).await?];
         let warning = warnings.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"));
-        let source_revision = self.source.revision().await?;
-        if source_revision != revision {
+        let lag = self.source.revision().await? - revision;
+        if lag != 0 || accounts::state(&self.source).await? != copied.state {
             policy::suspend(&self.source, &self.target).await?;
-            return Ok(Err(CutoverRejection::Busy { lag: source_revision - revision }));
+            return Ok(Err(if lag != 0 { CutoverRejection::Busy { lag } } else { CutoverRejection::UsersChanged }));
         }
         if let Some(warning) = &warning {
             tracing::warn!("{warning}");
@@ -152,14 +194,10 @@ impl Applier {
         LeaseRenewer::renew_once(self.target.clone(), self.leases.clone(), &ids).await
     }
 
-    /// Returns a warning if a renewal hasn't reset a copied lease to its granted TTL.
-    async fn check_renewal(&self) -> Result<Option<String>, Error> {
+    /// Returns whether a renewal hasn't reset a copied lease to its granted TTL. A lock would outlive its holder then.
+    async fn keeps_extended_leases(&self) -> Result<bool, Error> {
         let found = self.target.lease_ttls(self.leases.any_extended().into_iter().collect()).await?;
-        let warning = "the target renews the copied leases for a day instead of their TTL: restart its members with \
-                       --feature-gates=LeaseCheckpoint=true, or etcd 3.5 with --experimental-enable-lease-checkpoint \
-                       and --experimental-enable-lease-checkpoint-persist; then renew each lease with `etcdctl lease \
-                       keep-alive --once`";
-        Ok(found.into_iter().any(LeaseTtl::is_extended).then(|| warning.to_owned()))
+        Ok(found.into_iter().any(LeaseTtl::is_extended))
     }
 
     /// Grants leases that the target lacks, and revokes those that the source no longer has. Does nothing while
@@ -200,6 +238,6 @@ pub(super) async fn recover(target: &Member, marker: LeaseTtl, leases: usize) ->
         Err(error) => return Err(error),
     };
     let compact_revision = hash.as_ref().map_or(0, |response| response.compact_revision);
-    let warning = accounts::lost_comparison(target).await?;
-    Ok(Cutover { revision, hash: hash.map(|response| response.hash), compact_revision, leases, took_ms: 0, warning })
+    let hash = hash.map(|response| response.hash);
+    Ok(Cutover { revision, hash, compact_revision, leases, took_ms: 0, warning: None })
 }

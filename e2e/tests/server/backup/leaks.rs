@@ -1,0 +1,120 @@
+//! Checks that the tools show keys and values to no other user, and store them unencrypted only on request.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::client::health;
+use quorate_e2e::environment::link::Link;
+use quorate_e2e::port::Port;
+use quorate_e2e::process::Process;
+use quorate_e2e::wait::{self, Check};
+
+use super::cli::{Fixture, RECIPIENT, WAIT_TIMEOUT, put, start_member, target_flags, unstarted};
+use super::undo::endpoints;
+
+/// Arguments for `sh` that run a command without a umask.
+const NO_UMASK: [&str; 2] = ["-c", r#"umask 0 && exec "$0" "$@""#];
+
+/// Returns the path and everything below it.
+fn tree(path: &Path) -> Vec<PathBuf> {
+    let below = path.read_dir().into_iter().flatten().flat_map(|entry| tree(&entry.unwrap().path()));
+    below.chain([path.to_owned()]).collect()
+}
+
+fn modes(path: &Path) -> BTreeSet<u32> {
+    tree(path).iter().map(|path| path.metadata().unwrap().permissions().mode() & 0o777).collect()
+}
+
+#[tokio::test]
+async fn files_are_private_whatever_the_umask() {
+    let (cluster, mut fixture, target) = (start_member().await, Fixture::new(), unstarted());
+    fixture.wrap("sh", &NO_UMASK);
+    for (flag, expected) in [("--group-readable", [0o640, 0o750]), ("", [0o600, 0o700])] {
+        std::fs::remove_dir_all(fixture.path("store")).unwrap();
+        fixture.succeeds(&format!("take --create-store {flag} {}", endpoints(&cluster))).await;
+        assert_eq!(modes(&fixture.path("store")), expected.into());
+    }
+    let recorder = fixture.record(&format!("{} --interval-ms=100", endpoints(&cluster))).await;
+    fixture.wait_for_verify(&format!("--at-revision={}", put(&cluster).await)).await;
+    recorder.terminate().await.unwrap();
+    fixture.succeeds(&format!("restore {}", target_flags(&target))).await;
+    fixture.succeeds("export --output=@/exported.db").await;
+    assert_eq!(modes(&fixture.path("exported.db")), [0o600].into());
+
+    let [etcdutl, snapshot, native] =
+        [Flavour::Quorate.etcdutl().unwrap(), fixture.path("exported.db"), fixture.path("native")]
+            .map(|path| path.display().to_string());
+    let restore = [&etcdutl, "snapshot", "restore", &snapshot, "--native-format", "--data-dir", &native];
+    Ctl::new("sh".into()).run(&[&NO_UMASK[..], &restore].concat()).await.unwrap().success().unwrap();
+    for dir in [fixture.path("store"), target.members()[0].data_dir().join("member"), native.into()] {
+        assert_eq!(modes(&dir), [0o600, 0o700].into(), "{}", dir.display());
+    }
+}
+
+#[tokio::test]
+async fn killed_download_leaves_no_file() {
+    let (cluster, fixture) = (start_member().await, Fixture::new());
+    let mut client = cluster.client().await.unwrap();
+    for _ in 0..4 {
+        client.put("key", vec![7; 1 << 20], None).await.unwrap();
+    }
+    let (backup, dir) = (binaries::backup().unwrap(), fixture.path("out"));
+    std::fs::create_dir(&dir).unwrap();
+    let member = "--name=a --initial-cluster=a=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:1";
+    for (binary, arguments) in [
+        (&backup, fixture.args(&format!("take --spool=@/out {RECIPIENT}"))),
+        (&backup, fixture.args(&format!("copy --data-dir=@/out --initial-cluster-token=t {member}"))),
+        (&Flavour::Quorate.etcdctl().unwrap(), ["snapshot", "save", "saved.db"].map(str::to_owned).into()),
+    ] {
+        let link = Link::start(cluster.endpoints()[0].parse().unwrap()).await.unwrap();
+        link.throttle(Some(500_000));
+        let mut command = Command::new(binary);
+        command.env_clear().current_dir(&dir).args(&arguments).arg(format!("--endpoints={}", link.url()));
+        let mut process = Process::start("download", command, &fixture.path("download.log")).unwrap();
+        wait::until("a part of the snapshot", WAIT_TIMEOUT, async || {
+            process.check_running()?;
+            let bytes = link.forwarded_bytes();
+            Ok(if bytes > 300_000 { Check::Ready(()) } else { Check::Pending(format!("{bytes} bytes")) })
+        })
+        .await
+        .unwrap();
+        process.kill().unwrap();
+        assert_eq!(tree(&dir), [dir.as_path()], "{arguments:?}");
+    }
+}
+
+#[tokio::test]
+async fn encrypted_store_gets_plaintext_only_on_request() {
+    let (cluster, fixture, port) = (start_member().await, Fixture::new(), Port::reserve().unwrap());
+    let source = endpoints(&cluster);
+    let recorder = fixture.record(&format!("{source} --interval-ms=100 --listen={}", port.address())).await;
+    fixture.succeeds(&format!("take {source} {RECIPIENT}")).await;
+    let revision = put(&cluster).await;
+    wait::until("the running recorder's refusal", WAIT_TIMEOUT, async || {
+        let (_, why) = health::get(port.address(), "/readyz").await?;
+        Ok(if why.contains("--allow-plaintext") { Check::Ready(()) } else { Check::Pending(why) })
+    })
+    .await
+    .unwrap();
+    assert!(!recorder.terminate().await.unwrap().success());
+    for command in ["take", "record"] {
+        fixture.fails(&format!("{command} {source}"), "EncryptionRequired").await;
+    }
+    let listed = fixture.succeeds("list").await;
+    assert!(listed["catalogue"]["count"] == 1 && listed["recorded"][0]["revision"] != revision, "{listed}");
+
+    fixture.succeeds(&format!("take {source} --allow-plaintext")).await;
+    let _recorder = fixture.record(&format!("{source} --interval-ms=100 --allow-plaintext")).await;
+    fixture.wait_for_verify(&format!("--at-revision={}", put(&cluster).await)).await;
+}
+
+#[tokio::test]
+async fn encrypted_changes_refuse_plaintext_backup() {
+    let (cluster, fixture) = (start_member().await, Fixture::new());
+    let _recorder = fixture.record(&format!("{} {RECIPIENT}", endpoints(&cluster))).await;
+    fixture.fails(&format!("take {}", endpoints(&cluster)), "EncryptionRequired").await;
+}
