@@ -50,7 +50,7 @@ async fn certificate(env: &OperatorEnv, cluster: &str, user: &str) -> (PathBuf, 
     for (key, kind) in [("tls.crt", "ca.crt"), ("tls.key", "ca.key")] {
         std::fs::write(file(kind), secret(env, &format!("{cluster}-ca"), key).await).unwrap();
     }
-    std::fs::write(file("ext"), "extendedKeyUsage=clientAuth\nsubjectAltName=IP:0.0.0.0").unwrap();
+    std::fs::write(file("ext"), "extendedKeyUsage=clientAuth").unwrap();
     let openssl = |arguments: &str| {
         let names = ["ca.crt", "ca.key", "ext", "csr", "crt", "key"];
         let arguments = arguments.split(' ').map(|word| match names.iter().find(|name| **name == word) {

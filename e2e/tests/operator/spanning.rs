@@ -1,33 +1,47 @@
 //! Forms one etcd cluster from two EtcdClusters. Two namespaces stand in for two Kubernetes clusters, and the members
 //! know each other only by DNS name.
 
-use std::path::Path;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use quorate_e2e::certs::{CertSpec, TestCa};
+use quorate_e2e::certs::TestCa;
 use quorate_e2e::kubernetes::OperatorEnv;
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
-use crate::support::namespace::Namespace;
+use crate::support::namespace::{Namespace, condition, text};
+use crate::tls::tls_secret;
 
-/// Creates certificates from a CA that both EtcdClusters trust.
-async fn create_certs(env: &OperatorEnv, ca: &mut TestCa, namespace: &str) {
+const CLUSTER: &str = "etcdclusters/span";
+
+/// Writes a site's Secrets, with certificates from `ca`.
+async fn write_certs(env: &OperatorEnv, ca: &mut TestCa, namespace: &str, secrets: &[&str]) {
     let names = ["*.span-peers", "span-peers", "span-client"].map(|host| format!("{host}.{namespace}.svc")).to_vec();
-    for secret in ["server", "client", "peer"] {
-        let spec = CertSpec { common_name: "root".to_owned(), names: names.clone(), expired: false };
-        let signed = ca.sign(&format!("{namespace}-{secret}"), &spec).unwrap();
-        let file = |path: &Path| STANDARD.encode(std::fs::read(path).unwrap());
-        let data =
-            json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
-        let object = json!({
-            "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-            "metadata": {"name": secret, "namespace": namespace}, "data": data,
-        });
+    for secret in secrets {
+        let mut object = tls_secret(secret, ca, "root", names.clone());
+        object["metadata"]["namespace"] = json!(namespace);
         env.kubernetes.apply(&object.to_string()).await.unwrap();
+    }
+}
+
+/// One site after the other gets another CA for its peers. The first must keep its certificate until then.
+async fn change_peer_ca(env: &OperatorEnv, ca: &mut TestCa) {
+    let [east, west] = ["east", "west"].map(|name| Namespace { kubernetes: &env.kubernetes, name });
+    let before = east.get("secrets/span-peer-tls").await["data"].take();
+    let switch = json!({"tls": {"peer": {"secret": "next"}}});
+    for site in [east, west] {
+        write_certs(env, ca, site.name, &["next"]).await;
+    }
+    east.patch_spec(CLUSTER, switch.clone()).await;
+    let waits_for_west = |cluster: &Value| {
+        let message = text(&condition(cluster, "TLSReady")["message"]);
+        message.contains("trust the new CA: w") && !message.contains("e1 (")
+    };
+    east.until("the wait for the other site", CLUSTER, waits_for_west).await;
+    assert_eq!(east.get("secrets/span-peer-tls").await["data"]["tls.crt"], before["tls.crt"]);
+    west.patch_spec(CLUSTER, switch).await;
+    for site in [east, west] {
+        let next = site.get("secrets/next").await["data"].take();
+        site.until("the new CA alone", "secrets/span-peer-tls", |secret| secret["data"] == next).await;
     }
 }
 
@@ -69,18 +83,24 @@ pub async fn cluster_spanning_two_sites_scales_and_replaces_members(env: &mut Op
     let west_env = OperatorEnv::in_namespace(&env.kubernetes, "west").unwrap();
     let dir = env.kubernetes.dir().join("authority");
     std::fs::create_dir(&dir).unwrap();
-    let mut ca = TestCa::new(&dir, "both").unwrap();
+    let [mut clients, mut peers, mut next] =
+        ["clients", "peers", "next-peers"].map(|name| TestCa::new(&dir, name).unwrap());
     let url = |member: &str, namespace: &str| format!("{member}=https://{member}.span-peers.{namespace}.svc:2380");
     let list = [url("e1", "east"), url("w1", "west"), url("w2", "west")].join(",");
     for (namespace, members) in [("east", &["e1"][..]), ("west", &["w1", "w2"])] {
-        create_certs(env, &mut ca, namespace).await;
+        write_certs(env, &mut clients, namespace, &["server", "client", "peer"]).await;
         env.kubernetes.apply(&resource(namespace, members, &list).to_string()).await.unwrap();
+        let is_refused = |cluster: &Value| text(&cluster["status"]["message"]).contains("a CA of their own");
+        Namespace { kubernetes: &env.kubernetes, name: namespace }.until("a refusal", CLUSTER, is_refused).await;
+        write_certs(env, &mut peers, namespace, &["peer"]).await;
     }
     let east = wait_running(env, "east", "1/1", 3).await;
     let west = wait_running(env, "west", "2/2", 3).await;
     assert_eq!(east["status"]["clusterId"], west["status"]["clusterId"]);
     assert_eq!(etcdctl(&env.kubernetes, "span", "east", &["put", "greeting", "hello"]).await, "OK\n");
     assert_eq!(etcdctl(&env.kubernetes, "span", "west", &["get", "greeting"]).await, "greeting\nhello\n");
+
+    change_peer_ca(env, &mut next).await;
 
     // Both EtcdClusters scale up at the same time. Then a member loses its PVC.
     for (namespace, replicas) in [("east", 2), ("west", 3)] {

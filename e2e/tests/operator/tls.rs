@@ -16,7 +16,7 @@ use quorate_e2e::history::{Committed, Dialer, Traffic, check};
 use quorate_e2e::kubernetes::{NetnsRuntime, OperatorEnv};
 use serde_json::{Value, json};
 
-use crate::support::namespace::condition_fields;
+use crate::support::namespace::{Namespace, condition_fields, text};
 use crate::support::writer::THINK_TIME;
 
 const CLUSTER: &str = "etcdclusters/sample";
@@ -103,7 +103,7 @@ pub async fn ca_rotation_rejects_no_client_connection(env: &mut OperatorEnv) {
     env.apply(MANIFEST).await.unwrap();
     let cluster = env.wait_running("sample", 3).await.unwrap();
     let (netns, before) = (env.netns_runtime().unwrap(), trusted_cas(&cluster["status"]));
-    assert_eq!(before.len(), 3, "{cluster:#}");
+    assert!(matches!(&before[..], [server, client, peer] if server == client && peer != client), "{cluster:#}");
     let (members, former) = (pods(env).await, env.dial("sample").await.unwrap());
     let (dial, _reloader) = env.dial_with_reload("sample").await.unwrap();
     let probe = ConnectionProbe::start(&netns, dial);
@@ -118,10 +118,10 @@ pub async fn ca_rotation_rejects_no_client_connection(env: &mut OperatorEnv) {
     }
     let cluster = env.until("sample", "a second CA", |status| has_changed(status, &before)).await.unwrap();
 
-    // A user deletes the CA's Secret.
+    // A user deletes the Secrets of the CAs.
     let second = trusted_cas(&cluster["status"]);
-    env.kubernetes.api().expect(Method::DELETE, &env.path("secrets/sample-ca"), None).await.unwrap();
     env.kill().await.unwrap();
+    env.kubectl(&["delete", "secrets", "sample-ca", "sample-ca-peer"]).await.unwrap().success().unwrap();
     env.launch().unwrap();
     env.until("sample", "a third CA", |status| has_changed(status, &second)).await.unwrap();
 
@@ -150,17 +150,40 @@ async fn issue(env: &OperatorEnv, ca: &mut TestCa) {
     }
 }
 
-/// Signs a certificate and writes it to a Secret.
-async fn write_tls_secret(env: &OperatorEnv, secret: &str, ca: &mut TestCa, common_name: &str, names: Vec<String>) {
+/// Returns a Secret with a new certificate.
+pub fn tls_secret(secret: &str, ca: &mut TestCa, common_name: &str, names: Vec<String>) -> Value {
     let spec = CertSpec { common_name: common_name.to_owned(), names, expired: false };
     let signed = ca.sign(secret, &spec).unwrap();
     let file = |path: &Path| STANDARD.encode(std::fs::read(path).unwrap());
     let data = json!({"tls.crt": file(&signed.cert), "tls.key": file(&signed.key), "ca.crt": file(&ca.certificate())});
-    let object = json!({
-        "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-        "metadata": {"name": secret}, "data": data,
-    });
-    env.apply(&object.to_string()).await.unwrap();
+    json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls", "metadata": {"name": secret}, "data": data})
+}
+
+async fn write_tls_secret(env: &OperatorEnv, secret: &str, ca: &mut TestCa, common_name: &str, names: Vec<String>) {
+    env.apply(&tls_secret(secret, ca, common_name, names).to_string()).await.unwrap();
+}
+
+/// Asserts that the peer port of the cluster `sample` refuses the certificate in the Secret `client` during the
+/// handshake, although the client port admits it.
+pub async fn assert_only_client_port_admits(namespace: Namespace<'_>, client: &Value) {
+    let member = namespace.get(CLUSTER).await["status"]["leader"].take();
+    let host = format!("{}.sample-peers.{}.svc", text(&member), namespace.name);
+    for (port, secret, is_admitted) in [(2379, "sample-client-tls", true), (2380, "sample-peer-tls", false)] {
+        let trusted = namespace.get(&format!("secrets/{secret}")).await;
+        let mut curl = namespace.kubernetes.command("curl".as_ref());
+        for (flag, from, key) in
+            [("--cacert", &trusted, "ca.crt"), ("--cert", client, "tls.crt"), ("--key", client, "tls.key")]
+        {
+            let file = namespace.kubernetes.dir().join(format!("{}.port-check.{key}", namespace.name));
+            std::fs::write(&file, STANDARD.decode(text(&from["data"][key])).unwrap()).unwrap();
+            curl.arg(flag).arg(file);
+        }
+        curl.args(["--noproxy", "*", "--fail", "--max-time", "30", &format!("https://{host}:{port}/version")]);
+        let output = tokio::task::spawn_blocking(move || curl.output().unwrap()).await.unwrap();
+        assert_eq!(output.status.success(), is_admitted, "port {port}: {output:?}");
+        // These are curl's codes for a connection that the server has ended.
+        assert!(is_admitted || matches!(output.status.code(), Some(16 | 35 | 52 | 55 | 56)), "{output:?}");
+    }
 }
 
 /// Returns the CRD that cert-manager installs, reduced to the parts that the operator uses.
@@ -208,6 +231,7 @@ async fn certificates_switch_between_cert_manager_secrets_and_auto() {
     issue(&env, &mut first).await;
     let cluster = env.wait_running("sample", 1).await.unwrap();
     let before = trusted_cas(&cluster["status"]);
+    assert_only_client_port_admits(Namespace::of(&env), &tls_secret("app", &mut first, "app", Vec::new())).await;
 
     // Changes the source of the certificates while the cluster runs.
     let members = pods(&env).await;
@@ -229,7 +253,12 @@ async fn certificates_switch_between_cert_manager_secrets_and_auto() {
     assert_eq!(status, "False");
     assert!(message.starts_with("Secret server: tls.crt isn't accepted for sample-client.default.svc"), "{message}");
     assert_eq!(cluster["status"]["ready"], "1/1", "the member must keep serving with its old certificate: {cluster:#}");
+    write_tls_secret(&env, "client", &mut second, "root", names(&["sample-peers"])).await;
     write_tls_secret(&env, "server", &mut second, "server", names(&["*.sample-peers", "sample-client"])).await;
+    let is_refused = |status: &Value| condition_fields(status, "TLSReady").2.contains("also works as a peer's");
+    let cluster = env.until("sample", "a message about the client's certificate", is_refused).await.unwrap();
+    assert_eq!(trusted_cas(&cluster["status"]), before);
+    write_tls_secret(&env, "client", &mut second, "root", Vec::new()).await;
     let cluster = env.until("sample", "the other source", |status| has_changed(status, &before)).await.unwrap();
 
     // Returns to certificates that the operator issues itself.

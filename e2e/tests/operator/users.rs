@@ -1,7 +1,5 @@
 //! Gives applications access with EtcdUsers.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use quorate_e2e::client::ctl::Output;
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
@@ -9,7 +7,8 @@ use quorate_e2e::kubernetes::{Image, Kubernetes, api::is_true};
 use quorate_e2e::wait::{self, Check};
 use serde_json::{Value, json};
 
-use crate::support::namespace::{Namespace, condition, merged, text};
+use crate::support::namespace::{Namespace, condition, items, merged, text};
+use crate::tls::assert_only_client_port_admits;
 
 const CLUSTER: &str = "etcdclusters/sample";
 
@@ -92,34 +91,33 @@ pub async fn pod_with_only_its_secret_uses_its_prefix_through_ca_rotation(kubern
         assert_refused(team, pod, &format!("put team/{pod}/second value"), "space exceeded").await;
         assert_refused(team, pod, "get team/ --prefix", "permission denied").await;
     }
-    assert_peer_port_refuses(owner, team).await;
+    for secret in [owner.get("secrets/sample-client-tls").await, team.get("secrets/app").await] {
+        assert_only_client_port_admits(owner, &secret).await;
+    }
     rotate_ca(owner, team).await;
 
+    // Authentication stays on, and revocations go on.
+    owner.patch_spec(CLUSTER, json!({"auth": {"enabled": false}, "tls": {"clientGraceSeconds": 0}})).await;
+    wait_for_auth_message(owner, "would get full access; delete them").await;
+    etcdctl(team, "app", "get team/app/key").await.success().unwrap();
+    assert_refused(team, "app", "get team/login/key", "permission denied").await;
     team.delete("etcdusers/app").await;
     let has_no_app = |cluster: &Value| !cluster["status"]["auth"].to_string().contains("team/app/");
     owner.until("the revocation", CLUSTER, has_no_app).await;
     assert_refused(team, "app", "get team/app/key", "permission denied").await;
-    assert_eq!(owner.contents("sample").await, "team/app/key value team/login/key value");
     owner.patch_spec(CLUSTER, json!({"allowedNamespaces": null})).await;
-    owner
-        .until("the revocation", CLUSTER, |cluster| !cluster["status"]["auth"].to_string().contains("etcduser/"))
-        .await;
+    wait_for_auth_message(owner, "certs rotate").await;
+    assert_refused(team, "login", "get team/login/key", "authentication failed").await;
+
+    let pod = async || items(&owner.get("pods").await)[0]["metadata"]["uid"].clone();
+    let (before, rotate) = (pod().await, json!({"metadata": {"annotations": {"quorate.io/rotate-ca": "2"}}}));
+    kubernetes.api().expect(Method::PATCH, &owner.path(CLUSTER), Some(&rotate)).await.unwrap();
+    wait_for_auth_message(owner, "authentication is off").await;
+    assert_ne!(pod().await, before, "only a restart closes the connections of former users");
+    owner.ready(CLUSTER).await;
+    assert_eq!(owner.contents("sample").await, "team/app/key value team/login/key value");
 }
 
-/// Peers have the same CA, and need no permission for any key.
-async fn assert_peer_port_refuses(owner: Namespace<'_>, team: Namespace<'_>) {
-    let member = owner.get(CLUSTER).await["status"]["leader"].take();
-    let host = format!("{}.sample-peers.owner.svc", text(&member));
-    for (namespace, secret, is_admitted) in [(owner, "sample-client-tls", true), (team, "app", false)] {
-        let data = namespace.get(&format!("secrets/{secret}")).await["data"].take();
-        let mut curl = owner.kubernetes.command("curl".as_ref());
-        for (flag, key) in [("--cacert", "ca.crt"), ("--cert", "tls.crt"), ("--key", "tls.key")] {
-            let file = owner.kubernetes.dir().join(format!("peer-check.{key}"));
-            std::fs::write(&file, STANDARD.decode(text(&data[key])).unwrap()).unwrap();
-            curl.arg(flag).arg(file);
-        }
-        curl.args(["--noproxy", "*", "--fail", "--max-time", "30", &format!("https://{host}:2380/version")]);
-        let output = tokio::task::spawn_blocking(move || curl.output().unwrap()).await.unwrap();
-        assert_eq!(output.status.success(), is_admitted, "{secret}: {output:?}");
-    }
+async fn wait_for_auth_message(owner: Namespace<'_>, part: &str) {
+    owner.until(part, CLUSTER, |cluster| text(&condition(cluster, "AuthReady")["message"]).contains(part)).await;
 }

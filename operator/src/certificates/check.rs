@@ -8,10 +8,10 @@ use quorate_tls::Role;
 use rustls::pki_types::UnixTime;
 
 use super::contents::CertKind;
-use super::tls_secret::{CaBundle, TlsSecret, common_name};
+use super::tls_secret::{CaBundle, CertAndKey, TlsSecret, common_name};
 use crate::crd::auth::ROOT;
 use crate::crd::v1alpha1::EtcdCluster;
-use crate::desired::name;
+use crate::desired::{auth, name};
 
 /// Checks that a certificate has the SANs, key usages and CN for its purpose, and chains to `trusted_by`.
 pub fn leaf(
@@ -23,14 +23,14 @@ pub fn leaf(
 ) -> Result<(), String> {
     let sans = required_sans(cluster, kind);
     for host in sans.iter().map(|san| san.replace('*', "any-member")) {
-        verify(material, trusted_by, Role::Server, Some(&host), now).map_err(|error| {
+        verify(&material.pair, trusted_by, Role::Server, Some(&host), now).map_err(|error| {
             format!("tls.crt isn't accepted for {host} ({error}); issue it for {}", sans.join(" and "))
         })?;
     }
     if kind == CertKind::Server {
         return Ok(());
     }
-    verify(material, trusted_by, Role::Client, None, now).map_err(|error| {
+    verify(&material.pair, trusted_by, Role::Client, None, now).map_err(|error| {
         format!("tls.crt isn't accepted from a client ({error}); issue it with the usage client auth")
     })?;
     match (kind, common_name(&material.pair).as_deref()) {
@@ -43,26 +43,54 @@ pub fn leaf(
     }
 }
 
+/// Returns how to fix it if a client's certificate would work on the peer port, which has no permissions. `client` is
+/// the operator's own, unless it is yet to be issued.
+///
+/// During a join, the old members decide which CAs there are, and admit the same certificates anyway.
+pub fn client_as_peer(
+    cluster: &EtcdCluster,
+    client: Option<&CertAndKey>,
+    client_cas: &CaBundle,
+    peer_cas: &CaBundle,
+    now: Timestamp,
+) -> Option<String> {
+    if cluster.is_joining() || auth::has_own_peer_allowlist(cluster) {
+        return None;
+    }
+    let trusted = client.filter(|client| verify(client, peer_cas, Role::Client, None, now).is_ok());
+    let Some(san) = auth::required_peer_san(cluster) else {
+        let why = "spec.tls.peer trusts the CA of clients, so any client could act as a member; give the peers of all \
+                   sites a CA of their own, see docs/operator/spanning.md#certificates";
+        return (trusted.is_some() || !client_cas.is_disjoint(peer_cas)).then(|| why.to_owned());
+    };
+    quorate_tls::peer::is_valid_for(&trusted?.chain().ok()?[0], &san).then(|| {
+        format!(
+            "the certificate in spec.tls.client.clientSecret also works as a peer's, so any client that has it could \
+             act as a member; issue it without the SAN {san}"
+        )
+    })
+}
+
 /// Returns the names for which the certificate must be valid.
 fn required_sans(cluster: &EtcdCluster, kind: CertKind) -> Vec<String> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let members = format!("*.{}.{namespace}.svc", name::peers(&name));
     match kind {
         CertKind::Server => vec![members, format!("{}.{namespace}.svc", name::client(&name))],
-        CertKind::Peer => vec![members, format!("{}.{namespace}.svc", name::peers(&name))],
+        CertKind::Peer => vec![members, name::peers_host(cluster)],
         CertKind::Client => Vec::new(),
     }
 }
 
 /// Verifies the certificate the way members and clients will.
 fn verify(
-    material: &TlsSecret,
+    pair: &CertAndKey,
     ca_bundle: &CaBundle,
     role: Role,
     host: Option<&str>,
     now: Timestamp,
 ) -> Result<(), String> {
-    let chain = material.pair.chain()?;
+    let chain = pair.chain()?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now.as_second()).unwrap_or_default()));
     let verified = ca_bundle.trust_store()?.verify(&chain[0], &chain[1..], role, host, now);
     verified.map_err(|refusal| refusal.reason.to_string())
@@ -131,6 +159,41 @@ mod tests {
         assert_eq!((validate(true, &root), validate(false, &other)), (Ok(()), Ok(())));
         let refusal = validate(true, &other).unwrap_err();
         assert!(refusal.contains("has the common name \"a peer\"") && refusal.contains("issue it with"), "{refusal}");
+    }
+
+    #[test]
+    fn client_certificate_that_would_work_as_a_peers_is_found() {
+        let [shared, other] = [(); 2].map(|()| issue::ca("a", now()).unwrap());
+        let spanning = json!({"spanning": {"peerUrl": "p", "clientUrl": "c"}});
+        let allowlist = json!({"extraArgs": ["--peer-cert-allowed-cn=peer"]});
+        for (spec, san, peer_ca, expected) in [
+            (json!({}), "app.ns.svc", &shared, None),
+            (json!({}), "a-peers.ns.svc", &other, None),
+            (json!({}), "a-peers.ns.svc", &shared, Some("without the SAN a-peers.ns.svc")),
+            (json!({}), "*.ns.svc", &shared, Some("without the SAN a-peers.ns.svc")),
+            (json!({"bootstrap": spanning}), "app.ns.svc", &other, None),
+            (json!({"bootstrap": spanning}), "app.ns.svc", &shared, Some("a CA of their own")),
+            (json!({"bootstrap": spanning, "etcd": allowlist}), "app.ns.svc", &shared, None),
+            (json!({"bootstrap": {"join": {"endpoints": []}}}), "app.ns.svc", &shared, None),
+        ] {
+            let mut cluster = cluster(json!({}));
+            cluster.spec = serde_json::from_value(spec.clone()).unwrap();
+            let client = issue::leaf(CertKind::Client, "a", &[san.to_owned()], &shared, now()).unwrap();
+            let [client_cas, peer_cas] = [&shared, peer_ca].map(|ca| CaBundle::read(&ca.certificate).unwrap());
+            let found = check::client_as_peer(&cluster, Some(&client), &client_cas, &peer_cas, now());
+            assert_eq!(
+                found.map(|why| expected.is_some_and(|fix| why.contains(fix))),
+                expected.map(|_| true),
+                "{spec}"
+            );
+        }
+    }
+
+    #[test]
+    fn certificate_ends_with_its_ca() {
+        let made = now() - SignedDuration::from_hours(24 * (issue::CA_DAYS - 1));
+        let material = issued(&cluster(json!({})), CertKind::Server, &issue::ca("a", made).unwrap());
+        assert_eq!(material.valid_until(), now() + SignedDuration::from_hours(24));
     }
 
     #[test]

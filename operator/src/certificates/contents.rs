@@ -1,5 +1,7 @@
 //! The desired contents of a cluster's TLS Secrets.
 
+use std::collections::BTreeSet;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -62,6 +64,20 @@ pub fn secret(cluster: &EtcdCluster, kind: CertKind) -> String {
     }
 }
 
+/// Returns the name of the Secret with the CA that signs this kind of certificate in mode `Auto`.
+pub fn ca_secret(cluster: &EtcdCluster, kind: CertKind) -> String {
+    match kind {
+        CertKind::Server | CertKind::Client => name::ca_secret(&cluster.name_any()),
+        CertKind::Peer => name::peer_ca_secret(&cluster.name_any()),
+    }
+}
+
+/// Returns the names of the CA Secrets that the cluster needs.
+pub fn ca_secrets(cluster: &EtcdCluster) -> BTreeSet<String> {
+    let own = kinds(cluster).into_iter().filter(|(_, mode)| *mode == Mode::Auto);
+    own.map(|(kind, _)| ca_secret(cluster, kind)).collect()
+}
+
 /// Returns the name of the Secret from which the certificates are copied. Returns `None` if the cluster's own CA issues
 /// them.
 pub fn source(cluster: &EtcdCluster, kind: CertKind) -> Option<String> {
@@ -82,7 +98,7 @@ pub fn source(cluster: &EtcdCluster, kind: CertKind) -> Option<String> {
 /// cluster. Such a Secret is neither trusted nor changed.
 pub fn unowned_secret(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> {
     let kinds = kinds(cluster).into_iter().map(|(kind, _)| secret(cluster, kind));
-    let names: Vec<String> = kinds.chain([name::ca_secret(&cluster.name_any())]).collect();
+    let names: Vec<String> = kinds.chain(ca_secrets(cluster)).collect();
     let uid = cluster.uid();
     let is_ours = |found: &Secret| is_owned_by(found, uid.as_deref());
     secrets.iter().find(|found| names.contains(&found.name_any()) && !is_ours(found)).map(ResourceExt::name_any)
@@ -132,7 +148,7 @@ pub fn names(cluster: &EtcdCluster, kind: CertKind) -> Vec<String> {
         CertKind::Client => return Vec::new(),
         CertKind::Peer => {
             // A member checks a peer's IP address against its SANs, by reverse DNS or by resolving this name.
-            names.push(format!("{peers}.{namespace}.svc"));
+            names.push(name::peers_host(cluster));
             names.extend(cluster.spec.tls.peer.extra_names.iter().cloned());
         }
         CertKind::Server => {
@@ -263,8 +279,10 @@ pub(crate) mod tests {
         let mut found = as_secret(&ca, &CaBundle::read(&ca.certificate).unwrap());
         found.metadata.name = Some("elsewhere".to_owned());
         assert_eq!(unowned_secret(&cluster, &[found.clone()]), None);
-        found.metadata.name = Some("a-ca".to_owned());
-        assert_eq!(unowned_secret(&cluster, &[found.clone()]).as_deref(), Some("a-ca"));
+        for name in ["a-ca", "a-ca-peer"] {
+            found.metadata.name = Some(name.to_owned());
+            assert_eq!(unowned_secret(&cluster, &[found.clone()]).as_deref(), Some(name));
+        }
         found.metadata.owner_references = Some(crate::desired::member::owner(&cluster).into_iter().collect());
         assert_eq!(unowned_secret(&cluster, &[found]), None);
     }

@@ -1,4 +1,4 @@
-//! Issues the cluster's CA and leaf certificates.
+//! Issues the cluster's CAs and leaf certificates.
 
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
@@ -14,7 +14,7 @@ pub const LEAF_DAYS: i64 = 90;
 pub const CA_DAYS: i64 = 3650;
 /// `notBefore` is backdated by this much, to tolerate clock skew.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
-/// The peer port trusts the same CA, and admits a certificate without SANs from any address. This SAN matches none.
+/// A peer port that trusts the same CA admits a certificate without SANs from any address. This SAN matches none.
 const NO_PEER_ADDRESS: &str = "0.0.0.0";
 
 #[derive(Debug, thiserror::Error)]

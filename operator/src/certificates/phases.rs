@@ -93,7 +93,8 @@ pub fn next(
         return if replace_leaf.is_empty() { RotationStep::Settled } else { RotationStep::Write(replace_leaf) };
     }
     let check = if replace_leaf.is_empty() { MemberCheck::PresentsNewCert } else { MemberCheck::TrustsNewCa };
-    if let Some(end) = changed.map(|changed| changed + grace).filter(|end| *end > now) {
+    let affects_clients = found.iter().any(|(state, current)| !state.is_peer && current.ca_bundle != state.ca_bundle);
+    if let Some(end) = changed.map(|changed| changed + grace).filter(|end| affects_clients && *end > now) {
         return RotationStep::Wait(end);
     }
     if passed != Some(check) {
@@ -329,5 +330,25 @@ mod tests {
         };
         waits(false);
         waits(true);
+    }
+
+    #[test]
+    fn peers_leave_ca_of_clients_without_grace_period_or_change_for_clients() {
+        let (shared, own) = (new_ca_bundle(), new_ca_bundle());
+        let both = shared.union(&own);
+        for (peer, passed, expected) in [
+            ((&shared, false), None, (false, &both)),
+            ((&both, false), Some(MemberCheck::TrustsNewCa), (true, &both)),
+            ((&both, true), Some(MemberCheck::PresentsNewCert), (true, &own)),
+        ] {
+            let states =
+                [secret_state("client", Some((&shared, true)), &shared), secret_state("peer", Some(peer), &own)];
+            let step = |passed| next(&states, Some(now()), SignedDuration::from_secs(60), now(), passed);
+            assert_eq!(
+                step(passed),
+                RotationStep::Write(vec![super::write(&states[1], expected.0, expected.1.clone())])
+            );
+            assert!(passed.is_none_or(|check| step(None) == RotationStep::Probe(check)));
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Certificate rotation: issues and renews the certificates in a cluster's TLS Secrets, and rotates the CA.
+//! Certificate rotation: issues and renews the certificates in a cluster's TLS Secrets, and rotates its CAs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,11 +8,12 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Client, ResourceExt};
 use rustls::ClientConfig;
 
-use super::contents::{self, CertKind, DesiredSecret};
-use super::issue;
+use super::contents::{self, CertKind, DesiredSecret, Leaf};
 use super::phases::{self, MemberCheck, RotationStep};
 use super::probe::{self, Probe, ProbeFailure};
 use super::tls_secret::{self, CertAndKey, TlsSecret};
+use super::user::UserCa;
+use super::{check, issue, sites};
 use crate::crd::status::CertificateStatus;
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::EtcdCluster;
@@ -21,7 +22,7 @@ use crate::digest;
 use crate::etcd_client::{MemberEndpoint, client_tls};
 use crate::kubernetes::api_error::{format_error, is_rejection};
 
-/// On an EtcdCluster, a new value of this annotation triggers a CA rotation. On the CA Secret, it records the last
+/// On an EtcdCluster, a new value of this annotation triggers a CA rotation. On a CA Secret, it records the last
 /// value handled.
 pub const ROTATE_CA: &str = "quorate.io/rotate-ca";
 /// Annotation on a Secret: time of the last write during a rotation.
@@ -77,7 +78,8 @@ pub struct Certificates {
     pub rotation: Option<(String, SignedDuration)>,
     /// Reason why provided certificates can't be used, and how to fix that.
     pub user_error: Option<String>,
-    /// Hash of the CAs, if members load them only at startup. A change triggers a rolling restart.
+    pub user_ca: UserCa,
+    /// Hash of the CAs whose change needs a rolling restart, as with members that load them only at startup.
     pub restart_hash: Option<String>,
     /// Hash of the certificates and CAs that members mount.
     pub hash: Option<String>,
@@ -103,6 +105,7 @@ impl CertReconciler<'_> {
         let mut certificates = Certificates::default();
         if !self.cluster.spec.paused {
             match self.advance_rotation(secrets).await {
+                Ok(None) => certificates.user_error = self.client_as_peer(secrets),
                 Ok(waits) => certificates.rotation = waits,
                 Err(error) => match error.user_error() {
                     // Running members continue with their current certificates.
@@ -116,20 +119,21 @@ impl CertReconciler<'_> {
             .iter()
             .map(|(kind, material)| CertificateStatus {
                 secret: contents::secret(self.cluster, *kind),
-                not_after: material.not_after.to_string(),
+                not_after: material.valid_until().to_string(),
                 authorities: material.ca_bundle.fingerprints(),
             })
             .collect();
-        let restarts = |secret: &&Secret| secret.annotations().contains_key(RESTART_TO_TRUST);
-        if secrets.iter().any(|secret| restarts(&secret)) {
-            let ca_bundle: Vec<_> = tls_secrets
-                .iter()
-                .filter(|(kind, _)| *kind != CertKind::Client)
-                .map(|(_, material)| material.ca_bundle.fingerprints().join(","))
-                .collect();
-            certificates.restart_hash = Some(digest::short(ca_bundle.join(";")));
-        }
         let of_members = tls_secrets.iter().filter(|(kind, _)| *kind != CertKind::Client);
+        let mut causes = Vec::new();
+        if secrets.iter().any(|secret| secret.annotations().contains_key(RESTART_TO_TRUST)) {
+            causes.extend(of_members.clone().map(|(_, material)| material.ca_bundle.fingerprints().join(",")));
+        }
+        certificates.user_ca = UserCa::of(self.cluster, secrets);
+        // A connection outlasts the trust in its certificate, and would have full access without authentication.
+        if let (UserCa::Replaced(fingerprint), false) = (&certificates.user_ca, self.cluster.spec.auth.enabled) {
+            causes.push(fingerprint.clone());
+        }
+        certificates.restart_hash = (!causes.is_empty()).then(|| digest::short(causes.join(";")));
         let files: Vec<_> =
             of_members.map(|(_, read)| format!("{}{}", read.pair.certificate, read.ca_bundle.pem())).collect();
         certificates.hash = (!files.is_empty()).then(|| digest::short(files.concat()));
@@ -163,6 +167,7 @@ impl CertReconciler<'_> {
         let mut passed = None;
         for _ in 0..MAX_STEPS {
             let wanted = self.wanted(secrets).await?;
+            self.refuse_client_as_peer(&wanted, secrets)?;
             let tls_secrets: BTreeMap<String, TlsSecret> = wanted
                 .iter()
                 .filter_map(|entry| Some((entry.secret.clone(), tls_secret::read(find(secrets, &entry.secret)?).ok()?)))
@@ -197,8 +202,7 @@ impl CertReconciler<'_> {
                     return Ok(Some((why, end.duration_since(self.now))));
                 }
                 RotationStep::Probe(check) => {
-                    let probes = self.probes(&wanted, &tls_secrets)?;
-                    let failures = probe::probe_members(check, &probes, self.members).await;
+                    let failures = self.probe(check, &wanted, &tls_secrets).await;
                     if failures.is_empty() {
                         passed = Some(check);
                         continue;
@@ -213,28 +217,54 @@ impl CertReconciler<'_> {
         Ok(Some(("certificates are being replaced".to_owned(), PROBE_INTERVAL)))
     }
 
-    /// Returns one probe for each port of the members that uses TLS.
-    fn probes(&self, wanted: &[DesiredSecret], tls_secrets: &BTreeMap<String, TlsSecret>) -> Result<Vec<Probe>, Error> {
+    /// Returns the members that fail the check, including those of other sites.
+    async fn probe(
+        &self,
+        check: MemberCheck,
+        wanted: &[DesiredSecret],
+        tls_secrets: &BTreeMap<String, TlsSecret>,
+    ) -> Vec<ProbeFailure> {
         let by_kind = |kind: CertKind| {
             let entry = wanted.iter().find(|entry| entry.kind == kind)?;
             Some((entry, tls_secrets.get(&entry.secret)?))
         };
-        let mut probes = Vec::new();
-        for (port, server_kind, client_kind) in
-            [(name::CLIENT_PORT, CertKind::Server, CertKind::Client), (name::PEER_PORT, CertKind::Peer, CertKind::Peer)]
-        {
-            let (Some((_, server)), Some((entry, client))) = (by_kind(server_kind), by_kind(client_kind)) else {
-                continue;
-            };
-            probes.push(Probe {
-                port: u16::try_from(port).unwrap_or_default(),
-                is_peer: server_kind == CertKind::Peer,
-                client_cert: self.probe_cert(entry)?,
-                ca_bundle: client.ca_bundle.clone(),
-                expected_cert: server.pair.clone(),
+        let probes =
+            [(CertKind::Server, CertKind::Client), (CertKind::Peer, CertKind::Peer)].map(|(server, client)| {
+                let ((_, server), (client, current)) = (by_kind(server)?, by_kind(client)?);
+                let (ca_bundle, expected_cert) = (current.ca_bundle.clone(), server.pair.clone());
+                Some(Probe { cluster: self.cluster.name_any(), now: self.now, client, ca_bundle, expected_cert })
             });
+        let mut ports = probe::ports(self.members);
+        if self.cluster.spec.spanning().is_some() {
+            let tls = by_kind(CertKind::Peer).and_then(|(_, current)| client_config(current).ok());
+            match sites::remote_ports(self.members, tls).await {
+                Ok(remote) => ports.extend(remote),
+                Err(failure) => return vec![failure],
+            }
         }
-        Ok(probes)
+        probe::probe_members(check, &Vec::from_iter(probes.into_iter().flatten()), &ports).await
+    }
+
+    /// Refuses certificates with which a client could act as a peer. If the members already run with such certificates,
+    /// that would gain nothing and stop the renewals, so [`CertReconciler::update`] only reports them.
+    fn refuse_client_as_peer(&self, wanted: &[DesiredSecret], secrets: &[Secret]) -> Result<(), Error> {
+        let by_kind = |kind: CertKind| wanted.iter().find(|entry| entry.kind == kind);
+        let (Some(client), Some(peer)) = (by_kind(CertKind::Client), by_kind(CertKind::Peer)) else { return Ok(()) };
+        let pair = if let Leaf::Provided(pair) = &client.leaf { Some(pair) } else { None };
+        match check::client_as_peer(self.cluster, pair, &client.ca_bundle, &peer.ca_bundle, self.now) {
+            Some(why) if !self.has_served || self.has_all(secrets) && self.client_as_peer(secrets).is_none() => {
+                Err(Error::Unusable(why))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies [`check::client_as_peer`] to the Secrets in use.
+    fn client_as_peer(&self, secrets: &[Secret]) -> Option<String> {
+        let current = self.tls_secrets(secrets);
+        let by_kind = |wanted| current.iter().find(|(kind, _)| *kind == wanted).map(|(_, material)| material);
+        let (client, peer) = (by_kind(CertKind::Client)?, by_kind(CertKind::Peer)?);
+        check::client_as_peer(self.cluster, Some(&client.pair), &client.ca_bundle, &peer.ca_bundle, self.now)
     }
 
     /// Triggers a rolling restart, by annotating the Secret, if members still reject the new CA after the kubelet must

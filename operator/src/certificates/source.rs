@@ -1,4 +1,4 @@
-//! Resolves the desired contents of the TLS Secrets from the cluster's CA, the user's Secrets or cert-manager.
+//! Resolves the desired contents of the TLS Secrets from the cluster's CAs, the user's Secrets or cert-manager.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +12,18 @@ use super::issue;
 use super::rotation::{CertReconciler, Error, ROTATE_CA, find};
 use super::tls_secret::{self, CaBundle, CertAndKey, TlsSecret};
 use crate::crd::tls::Mode;
-use crate::desired::name;
 
 impl CertReconciler<'_> {
     /// Returns the desired contents of every Secret.
     pub(super) async fn wanted(&self, secrets: &mut Vec<Secret>) -> Result<Vec<DesiredSecret>, Error> {
-        let kinds = contents::kinds(self.cluster);
-        let own = match kinds.iter().any(|(_, mode)| *mode == Mode::Auto) {
-            true => Some(self.ensure_ca(secrets).await?),
-            false => None,
-        };
         let mut all = Vec::new();
-        for (kind, mode) in kinds {
-            let (leaf, ca_bundle) = match (contents::source(self.cluster, kind), &own) {
-                (None, Some((ca, ca_bundle))) => {
-                    let names = contents::names(self.cluster, kind);
-                    (Leaf::Issued { ca: ca.clone(), names }, ca_bundle.clone())
+        for (kind, mode) in contents::kinds(self.cluster) {
+            let (leaf, ca_bundle) = match contents::source(self.cluster, kind) {
+                None => {
+                    let (ca, ca_bundle) = self.ensure_ca(secrets, contents::ca_secret(self.cluster, kind)).await?;
+                    (Leaf::Issued { ca, names: contents::names(self.cluster, kind) }, ca_bundle)
                 }
-                (None, None) => continue,
-                (Some(source), _) => {
+                Some(source) => {
                     let material = self.provided(secrets, kind, mode, &source).await?;
                     (Leaf::Provided(material.pair), material.ca_bundle)
                 }
@@ -40,42 +33,40 @@ impl CertReconciler<'_> {
         Ok(all)
     }
 
-    /// Returns the cluster's own CA, creating it if missing. Members keep using any previous CA until they trust this
-    /// one.
-    async fn ensure_ca(&self, secrets: &mut Vec<Secret>) -> Result<(CertAndKey, CaBundle), Error> {
-        let name = name::ca_secret(&self.cluster.name_any());
-        let found = find(secrets, &name).and_then(|secret| tls_secret::pair(secret).ok());
-        let pair = match found {
+    /// Returns one of the cluster's own CAs, creating it if missing. Members keep using any previous CA until they
+    /// trust this one.
+    async fn ensure_ca(&self, secrets: &mut Vec<Secret>, name: String) -> Result<(CertAndKey, CaBundle), Error> {
+        let pair = match find(secrets, &name).and_then(|secret| tls_secret::pair(secret).ok()) {
             Some(pair) => pair,
-            None if !self.is_fresh => return Err(Error::CaPending),
-            None => self.create_ca(secrets).await?,
+            None => self.create_ca(secrets, &name).await?,
         };
         let ca_bundle = CaBundle::read(&pair.certificate).map_err(|reason| Error::Secret { secret: name, reason })?;
         Ok((pair, ca_bundle))
     }
 
-    async fn create_ca(&self, secrets: &mut Vec<Secret>) -> Result<CertAndKey, Error> {
-        let pair = issue::ca(&self.cluster.name_any(), self.now)?;
-        let name = name::ca_secret(&self.cluster.name_any());
-        let requested = self.cluster.annotations().get(ROTATE_CA).cloned().unwrap_or_default();
-        let annotations = BTreeMap::from([(ROTATE_CA.to_owned(), requested)]);
-        self.put(secrets, &name, &pair, pair.certificate.clone(), annotations).await?;
-        Ok(pair)
-    }
-
-    /// Replaces the cluster's own CA if that is due. Returns whether it did.
-    pub(super) async fn rotate_ca_if_due(&self, secrets: &mut Vec<Secret>) -> Result<bool, Error> {
-        let Some(secret) = find(secrets, &name::ca_secret(&self.cluster.name_any())) else { return Ok(false) };
-        let Ok(pair) = tls_secret::pair(secret) else { return Ok(false) };
-        let done = secret.annotations().get(ROTATE_CA).map(String::as_str);
-        let has_own = contents::kinds(self.cluster).iter().any(|(_, mode)| *mode == Mode::Auto);
-        if !has_own || !contents::is_rotation_due(self.cluster, &pair, done, self.now) {
-            return Ok(false);
-        }
+    async fn create_ca(&self, secrets: &mut Vec<Secret>, name: &str) -> Result<CertAndKey, Error> {
         if !self.is_fresh {
             return Err(Error::CaPending);
         }
-        self.create_ca(secrets).await.map(|_| true)
+        let pair = issue::ca(&self.cluster.name_any(), self.now)?;
+        let requested = self.cluster.annotations().get(ROTATE_CA).cloned().unwrap_or_default();
+        let annotations = BTreeMap::from([(ROTATE_CA.to_owned(), requested)]);
+        self.put(secrets, name, &pair, pair.certificate.clone(), annotations).await?;
+        Ok(pair)
+    }
+
+    /// Replaces those of the cluster's own CAs that are due. Returns whether there were any.
+    pub(super) async fn rotate_ca_if_due(&self, secrets: &mut Vec<Secret>) -> Result<bool, Error> {
+        let is_due = |secret: &Secret| {
+            let done = secret.annotations().get(ROTATE_CA).map(String::as_str);
+            tls_secret::pair(secret).is_ok_and(|pair| contents::is_rotation_due(self.cluster, &pair, done, self.now))
+        };
+        let mut due = contents::ca_secrets(self.cluster);
+        due.retain(|name| find(secrets, name).is_some_and(is_due));
+        for name in &due {
+            self.create_ca(secrets, name).await?;
+        }
+        Ok(!due.is_empty())
     }
 
     /// Returns certificates that the user or cert-manager provides, if they are usable.

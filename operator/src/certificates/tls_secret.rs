@@ -77,6 +77,15 @@ impl CaBundle {
     }
 }
 
+impl TlsSecret {
+    /// Returns when handshakes begin to fail. Issuers such as cert-manager's sign certificates that outlive their CA.
+    pub fn valid_until(&self) -> Timestamp {
+        let chain = self.pair.chain().unwrap_or_default();
+        let last_ca = self.ca_bundle.0.iter().filter_map(|der| not_after(der)).max();
+        chain.iter().filter_map(|der| not_after(der)).chain(last_ca).fold(self.not_after, Timestamp::min)
+    }
+}
+
 impl CertAndKey {
     /// Returns the leaf certificate and its intermediates. Errors are user-facing.
     pub fn chain(&self) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -157,8 +166,11 @@ pub fn common_name(pair: &CertAndKey) -> Option<String> {
 
 /// Returns the certificate's `notAfter`.
 pub fn expiry(pair: &CertAndKey) -> Option<Timestamp> {
-    let chain = pair.chain().ok()?;
-    let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;
+    not_after(&pair.chain().ok()?[0])
+}
+
+fn not_after(der: &[u8]) -> Option<Timestamp> {
+    let (_, certificate) = parse_x509_certificate(der).ok()?;
     Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
 }
 

@@ -8,8 +8,45 @@ use super::contents::RENEW_BEFORE;
 use super::issue;
 use super::rotation::find;
 use super::tls_secret::{self, CertAndKey, TlsSecret};
+use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::EtcdCluster;
-use crate::desired::name;
+use crate::desired::{auth, name};
+
+/// Annotation on the CA Secret: fingerprint of the last CA that had EtcdUsers. It outlasts a rotation.
+pub const HAD_USERS: &str = "quorate.io/last-ca-with-users";
+
+/// The last CA that has signed certificates of EtcdUsers. Deleting an EtcdUser doesn't revoke its certificate, which
+/// therefore gives full access once authentication is off.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum UserCa {
+    /// There is none, or the cluster asks for no certificates.
+    #[default]
+    None,
+    Trusted,
+    /// Members no longer trust the CA with this fingerprint.
+    Replaced(String),
+}
+
+impl UserCa {
+    pub fn of(cluster: &EtcdCluster, secrets: &[Secret]) -> Self {
+        let ca = find(secrets, &name::ca_secret(&cluster.name_any())).filter(|_| !auth::is_plaintext(cluster));
+        let Some(fingerprint) = ca.and_then(|ca| ca.annotations().get(HAD_USERS)) else { return Self::None };
+        match find(secrets, &name::server_secret(&cluster.name_any())).map(tls_secret::read) {
+            Some(Ok(server)) if !server.ca_bundle.fingerprints().contains(fingerprint) => {
+                Self::Replaced(fingerprint.clone())
+            }
+            _ => Self::Trusted,
+        }
+    }
+}
+
+/// Returns the CA Secret and the value that it needs for [`HAD_USERS`] before it signs, unless it has that value.
+pub fn unrecorded_ca<'a>(cluster: &EtcdCluster, secrets: &'a [Secret]) -> Option<(&'a Secret, String)> {
+    let ca =
+        find(secrets, &name::ca_secret(&cluster.name_any())).filter(|_| cluster.spec.tls.client.mode == Mode::Auto)?;
+    let fingerprint = tls_secret::read(ca).ok()?.ca_bundle.fingerprints().pop()?;
+    (ca.annotations().get(HAD_USERS) != Some(&fingerprint)).then_some((ca, fingerprint))
+}
 
 pub struct UserIssuer {
     cluster: String,

@@ -47,15 +47,6 @@ impl CertReconciler<'_> {
         })
     }
 
-    /// Returns a client certificate for probes. An operator-issued one has no SANs, because members would check them
-    /// against the operator's IP address.
-    pub(super) fn probe_cert(&self, wanted: &DesiredSecret) -> Result<CertAndKey, Error> {
-        Ok(match &wanted.leaf {
-            Leaf::Provided(pair) => pair.clone(),
-            Leaf::Issued { ca, .. } => issue::leaf(wanted.kind, &self.cluster.name_any(), &[], ca, self.now)?,
-        })
-    }
-
     pub(super) async fn put(
         &self,
         secrets: &mut Vec<Secret>,

@@ -1,4 +1,4 @@
-//! The Secrets with the password of `root`.
+//! The Secrets with the password of `root`, and the certificates that the peer port admits.
 //!
 //! The root Secret declares the password. Without client TLS, the operator needs the old password to set a new one, so
 //! it keeps a copy of the password in effect: the login Secret.
@@ -54,6 +54,19 @@ pub fn password_secret_name(cluster: &EtcdCluster) -> Option<String> {
     } else {
         cluster.spec.auth.root_secret.clone()
     }
+}
+
+/// Returns the SAN that members require of a peer's certificate, so that a client's doesn't work even if it has the
+/// same CA. The operator doesn't know the SANs of members that it doesn't manage.
+pub fn required_peer_san(cluster: &EtcdCluster) -> Option<String> {
+    (!cluster.has_remote_members() && !has_own_peer_allowlist(cluster)).then(|| name::peers_host(cluster))
+}
+
+/// Returns whether the spec lists the CNs or the SANs of peers. Members refuse to start with both kinds of list.
+pub fn has_own_peer_allowlist(cluster: &EtcdCluster) -> bool {
+    let settings = &cluster.spec.etcd;
+    settings.extra_args.iter().any(|flag| flag.trim_start_matches('-').starts_with("peer-cert-allowed-"))
+        || settings.extra_env.iter().any(|variable| variable.name.starts_with("ETCD_PEER_CERT_ALLOWED_"))
 }
 
 /// Builds the default root Secret.

@@ -17,6 +17,11 @@ pub fn peers(cluster: &str) -> String {
     format!("{cluster}-peers")
 }
 
+/// Returns the DNS name of the headless Service. Only the peer certificate has it as a SAN.
+pub fn peers_host(cluster: &EtcdCluster) -> String {
+    format!("{}.{}.svc", peers(&cluster.name_any()), cluster.namespace().unwrap_or_default())
+}
+
 /// Returns the name of the Service for clients.
 pub fn client(cluster: &str) -> String {
     format!("{cluster}-client")
@@ -126,6 +131,13 @@ pub fn login_secret(cluster: &str) -> String {
     format!("{cluster}-operator-login")
 }
 
+/// Returns the name of the Secret with the CA of the server and client certificates.
 pub fn ca_secret(cluster: &str) -> String {
     format!("{cluster}-ca")
+}
+
+/// Returns the name of the Secret with the CA of the peer certificates. With the suffix `-peer-ca`, it would be the CA
+/// Secret of a cluster named `NAME-peer`.
+pub fn peer_ca_secret(cluster: &str) -> String {
+    format!("{cluster}-ca-peer")
 }

@@ -65,7 +65,7 @@ impl SecretCache {
 
 /// Returns the names of the Secrets that the operator writes, and of those from which it copies certificates.
 fn names(cluster: &EtcdCluster) -> Vec<String> {
-    let mut names = vec![name::ca_secret(&cluster.name_any())];
+    let mut names = vec![name::ca_secret(&cluster.name_any()), name::peer_ca_secret(&cluster.name_any())];
     // The password Secrets are cached only for their metadata.
     let passwords = [name::login_secret, name::root_secret].map(|name| name(&cluster.name_any()));
     names.extend(passwords.into_iter().filter(|_| auth::is_managed(cluster)));

@@ -22,12 +22,14 @@ pub struct DeclaredAccounts {
     pub users: BTreeMap<String, User>,
     /// Whether the accounts of all EtcdUsers are included.
     pub has_user_resources: bool,
+    /// Whether the accounts of `spec.auth` are included.
+    pub has_spec: bool,
 }
 
 impl DeclaredAccounts {
     /// Returns whether to delete an undeclared user or role. `is_known` tells whether the operator has created it.
     fn is_surplus(&self, name: &str, is_known: bool) -> bool {
-        if name.starts_with(ACCOUNT_PREFIX) { self.has_user_resources } else { is_known }
+        if name.starts_with(ACCOUNT_PREFIX) { self.has_user_resources } else { is_known && self.has_spec }
     }
 }
 
@@ -269,6 +271,16 @@ pub fn declared_accounts(
         roles: roles.collect(),
         users: users.chain([(ROOT.to_owned(), root)]).collect(),
         has_user_resources: false,
+        has_spec: true,
+    }
+}
+
+/// Returns the accounts to start from while authentication stays on against the spec. They change no other account than
+/// those of EtcdUsers.
+pub fn only_root() -> DeclaredAccounts {
+    DeclaredAccounts {
+        has_spec: false,
+        ..declared_accounts(&Auth::default(), "", |_, _| Password::Missing(String::new()))
     }
 }
 
@@ -542,6 +554,18 @@ mod tests {
                 assert_eq!((sim.actual.is_enabled, sim.passwords[ROOT].as_deref()), (true, Some(expected)));
             }
         }
+    }
+
+    #[test]
+    fn only_accounts_of_etcdusers_change_while_auth_stays_on_against_the_spec() {
+        let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+        sim.converge(&declared(), &SECRETS, &mut known);
+        let (before, user) = (known.clone(), "etcduser/a/b/c".to_owned());
+        sim.apply(&Change::AddUser { user: user.clone(), password: None, source: None });
+        let wanted = DeclaredAccounts { has_user_resources: true, ..only_root() };
+        assert_eq!(changes(&wanted, &sim.actual, &known, &Plaintext(String::new())), [Change::DeleteUser { user }]);
+        prune_status(&mut known, &wanted);
+        assert_eq!(known, before);
     }
 
     #[test]

@@ -3,17 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use quorate_proto::policy::GetResponse;
 
 use super::auth::{self, DeclaredAccounts, prefix_range};
 use super::readiness::{self, Readiness};
+use crate::certificates::user::UserCa;
+use crate::crd::auth::AuthStatus;
+use crate::crd::label;
 use crate::crd::policy::{Quota, Rules, UserLimit};
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::{
     AllowedNamespace, Authentication, EtcdCluster, EtcdUser, EtcdUserStatus, UserLimits, UserQuota,
 };
 use crate::desired;
+use crate::observe::World;
 use crate::observe::members::auth::{Accounts, KeyRange, Password, Permissions};
 
 /// The cluster's status and its saved-state annotation list every account.
@@ -105,7 +110,7 @@ pub fn refusals(cluster: &EtcdCluster, users: &[EtcdUser]) -> Vec<Option<Refusal
 fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser) -> Option<Refusal> {
     let tls = &cluster.spec.tls;
     let refuse = |reason, message: &str| Some(Refusal { reason, message: message.to_owned() });
-    if !cluster.spec.auth.enabled {
+    if !desired::auth::is_managed(cluster) {
         return refuse("AuthOff", "set spec.auth.enabled in the EtcdCluster: without it, any client has full access");
     }
     // Each site would delete the accounts of the others' EtcdUsers.
@@ -121,10 +126,6 @@ fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser) -> Option
             "the operator issues certificates only with tls.client.mode Auto: declare the user in the EtcdCluster's \
              spec.auth.users, and issue its certificate yourself",
         ),
-        // Such members accept any certificate of their CA as a peer's.
-        (Mode::Auto, _) if tls.peer.mode == Mode::Auto && skips_peer_names(cluster) => {
-            refuse("TLSUnsupported", "the members don't verify their peers' names: give peers another CA in tls.peer")
-        }
         (Mode::Auto | Mode::Disabled, _) => {
             let message = user.spec.prefixes.iter().find_map(|one| forbidden(cluster, users, user, &one.prefix))?;
             Some(Refusal { reason: "PrefixNotAllowed", message })
@@ -132,15 +133,27 @@ fn refusal(cluster: &EtcdCluster, users: &[EtcdUser], user: &EtcdUser) -> Option
     }
 }
 
-fn skips_peer_names(cluster: &EtcdCluster) -> bool {
-    cluster.spec.join().and_then(|join| join.peer_url.as_deref()).is_some_and(desired::name::is_external_tls)
-        || cluster
-            .spec
-            .etcd
-            .extra_args
-            .iter()
-            .any(|flag| flag.contains("peer-skip-client-san") && !flag.ends_with("=false"))
-        || cluster.spec.etcd.extra_env.iter().any(|variable| variable.name.contains("PEER_SKIP_CLIENT_SAN"))
+/// Returns why authentication stays on although the spec switches it off: without it, the certificate of any present or
+/// former EtcdUser gives full access. `users` are the cluster's EtcdUsers.
+pub fn why_auth_stays_on(world: &World, users: &[&EtcdUser], known: &AuthStatus) -> Option<String> {
+    if let Some(first) = users.first() {
+        let first = format!("{}/{}", first.namespace().unwrap_or_default(), first.name_any());
+        return Some(format!("EtcdUsers such as {first} would get full access; delete them, or set the field to true"));
+    }
+    if known.users.iter().any(|user| user.name.starts_with(desired::user::ACCOUNT_PREFIX)) {
+        return Some("the accounts of deleted EtcdUsers are being removed".to_owned());
+    }
+    let is_outdated = |pod: &Pod| pod.annotations().get(label::TRUST) != world.certificates.restart_hash.as_ref();
+    match world.certificates.user_ca {
+        UserCa::None => None,
+        UserCa::Trusted => Some(format!(
+            "the certificates of deleted EtcdUsers would get full access until the members no longer trust their CA; \
+             rotate it once with `kubectl quorate certs rotate {}`",
+            world.cluster.name_any()
+        )),
+        UserCa::Replaced(_) => (world.members.iter().filter_map(|member| member.pod.as_ref()).any(is_outdated))
+            .then(|| "the members first restart, which closes the connections of deleted EtcdUsers".to_owned()),
+    }
 }
 
 /// Checks a prefix of another namespace. Only what the cluster's own namespace declares counts, so no tenant can
@@ -295,13 +308,29 @@ mod tests {
     #[test]
     fn no_certificate_is_issued_if_it_would_give_more_access() {
         let spanning = json!({"spanning": {"peerUrl": "p", "clientUrl": "c"}});
-        for (spec, expected) in [
-            (json!({"auth": {}}), "AuthOff"),
-            (json!({"bootstrap": spanning}), "Spanning"),
-            (json!({"etcd": {"extraArgs": ["--peer-skip-client-san-verification"]}}), "TLSUnsupported"),
-        ] {
+        for (spec, expected) in [(json!({"auth": {}}), "AuthOff"), (json!({"bootstrap": spanning}), "Spanning")] {
             assert_eq!(refusal(&cluster(spec), &[], &user("home", "a/")).unwrap().reason, expected);
         }
+    }
+
+    #[test]
+    fn auth_stays_on_while_a_certificate_or_connection_of_an_etcduser_could_be_left() {
+        let mut world = crate::plan::fixture::Sim::converged(3).world();
+        let why = |world: &World, users: &[&EtcdUser], accounts: Value| {
+            why_auth_stays_on(world, users, &from_value(json!({"users": accounts})).unwrap()).unwrap_or_default()
+        };
+        assert_eq!(why(&world, &[], json!([{"name": "root"}])), "");
+        assert!(why(&world, &[&user("a", "a/")], json!([])).contains("a/u"));
+        assert!(why(&world, &[], json!([{"name": "etcduser/a/u/1"}])).contains("being removed"));
+        world.certificates.user_ca = UserCa::Trusted;
+        assert!(why(&world, &[], json!([])).contains("certs rotate"));
+        world.certificates.user_ca = UserCa::Replaced("old".to_owned());
+        world.certificates.restart_hash = Some("new".to_owned());
+        for index in 0..3 {
+            assert!(why(&world, &[], json!([])).contains("restart"));
+            world.members[index].pod.as_mut().unwrap().annotations_mut().insert(label::TRUST.into(), "new".into());
+        }
+        assert_eq!(why(&world, &[], json!([])), "");
     }
 
     #[test]

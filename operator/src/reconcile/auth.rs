@@ -28,7 +28,7 @@ use crate::observe::members::auth::{Password, Plaintext, read_accounts, read_pas
 use crate::observe::members::login::{Login, RootPasswords};
 use crate::observe::members::probe::Connections;
 use crate::observe::world::AuthOutcome;
-use crate::observe::{EtcdState, World, named};
+use crate::observe::{EtcdState, World, named, pod};
 use crate::plan::auth::{self, Change, DeclaredAccounts};
 use crate::plan::recovery::migrate;
 use crate::{act, digest, plan};
@@ -112,9 +112,10 @@ pub async fn reconcile(
 /// Returns whether to hold back the planned step. It might turn off client TLS while the operator still needs its
 /// certificate: to disable authentication, or because it can't log in by password.
 pub fn blocks_steps(world: &World) -> bool {
+    let has_tls = || world.members.iter().filter_map(|member| member.pod.as_ref()).any(pod::has_server_certificate);
     world.auth.as_ref().is_some_and(|auth| match world.cluster.spec.auth.enabled {
         true => auth.reason == Reason::NotRoot && is_plaintext(&world.cluster),
-        false => !auth.is_ready,
+        false => !auth.is_ready && is_plaintext(&world.cluster) && has_tls(),
     })
 }
 
@@ -144,11 +145,14 @@ async fn sync(
         return Ok(None);
     }
     let Ok(client) = act::leader_client(Some(view), connections) else { return Ok(None) };
-    Ok(Some(match cluster.spec.auth.enabled {
-        true => {
-            AuthSync { world, users, context, client, connections, password }.enable(known, view.cluster_id).await?
-        }
-        false => disable(known, client, connections).await,
+    let password = password.or_else(|| passwords.current.clone().filter(|_| is_plaintext(cluster)));
+    let sync = AuthSync { world, users, context, client, connections, password };
+    if cluster.spec.auth.enabled {
+        return sync.enable(known, view.cluster_id).await.map(Some);
+    }
+    Ok(Some(match plan::user::why_auth_stays_on(world, &users.resources(), &known) {
+        Some(why) => sync.keep_enabled(known, view.cluster_id, &why).await?,
+        None => disable(known, client, connections).await,
     }))
 }
 
@@ -231,12 +235,7 @@ impl AuthSync<'_> {
         let mut status = auth::write_ahead_status(known, &wanted, &root_secret, format!("{cluster_id:x}"));
         let applied = match self.apply_changes(&wanted, &mut status).await {
             Ok(applied) => applied,
-            Err(SyncError::Kubernetes(error)) => return Err(error),
-            Err(SyncError::Etcd { error, account }) => {
-                let subject = account.map(|name| format!("the user or role {name} can't be changed: "));
-                let message = subject.unwrap_or_default() + &act::format_error(&error);
-                return Ok(AuthOutcome::new(status, Reason::AuthRefused, message));
-            }
+            Err(error) => return error.into_outcome(status),
         };
         let is_rejected = match self.connections.login {
             Login::Rejected => true,
@@ -256,6 +255,19 @@ impl AuthSync<'_> {
             false => (Reason::PasswordMissing, missing.join("; ")),
         };
         Ok(AuthOutcome { changes: applied, ..AuthOutcome::new(status, reason, message) })
+    }
+
+    /// Keeps authentication on against the spec, and goes on revoking the access of deleted EtcdUsers.
+    async fn keep_enabled(&self, known: AuthStatus, id: u64, why: &str) -> Result<AuthOutcome, act::ObjectsError> {
+        let mut wanted = auth::only_root();
+        self.users.admitted.iter().for_each(|admitted| plan::user::add_accounts(&mut wanted, admitted));
+        let root_secret = known.root_secret.clone().unwrap_or_else(|| root_secret(&self.world.cluster));
+        let mut status = auth::write_ahead_status(known, &wanted, &root_secret, format!("{id:x}"));
+        let message = format!("spec.auth.enabled is false, but authentication stays on: {why}");
+        match self.apply_changes(&wanted, &mut status).await {
+            Ok(changes) => Ok(AuthOutcome { changes, ..AuthOutcome::new(status, Reason::AuthRefused, message) }),
+            Err(error) => error.into_outcome(status),
+        }
     }
 
     /// Returns a problem if the members wouldn't accept the operator as `root`, either already or once authentication
@@ -382,6 +394,20 @@ impl AuthSync<'_> {
 enum SyncError {
     Kubernetes(act::ObjectsError),
     Etcd { error: etcd_client::Error, account: Option<String> },
+}
+
+impl SyncError {
+    /// Turns a refusal by the members into the outcome that reports it.
+    fn into_outcome(self, status: AuthStatus) -> Result<AuthOutcome, act::ObjectsError> {
+        match self {
+            Self::Kubernetes(error) => Err(error),
+            Self::Etcd { error, account } => {
+                let subject = account.map(|name| format!("the user or role {name} can't be changed: "));
+                let message = subject.unwrap_or_default() + &act::format_error(&error);
+                Ok(AuthOutcome::new(status, Reason::AuthRefused, message))
+            }
+        }
+    }
 }
 
 impl From<kube::Error> for SyncError {

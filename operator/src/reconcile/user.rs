@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use kube::api::Api;
 use parking_lot::Mutex;
+use serde_json::json;
 
 use super::auth::random_password;
 use super::{Context, write_status};
 use crate::certificates::issue;
-use crate::certificates::user::UserIssuer;
+use crate::certificates::user::{HAD_USERS, UserIssuer, unrecorded_ca};
 use crate::crd::auth::PASSWORD;
 use crate::crd::condition::{AUTH_READY, READY, Reason};
 use crate::crd::label;
@@ -74,6 +75,11 @@ impl Users {
         digest::short(format!("{} {accounts:?}", self.admitted.is_some()))
     }
 
+    /// Returns the EtcdUsers, including refused ones.
+    pub fn resources(&self) -> Vec<&EtcdUser> {
+        self.all.iter().map(|(user, _)| user).collect()
+    }
+
     /// Returns whether an EtcdUser isn't ready yet, although nothing refuses it.
     pub fn has_pending(&self) -> bool {
         self.all.iter().any(|(user, refusal)| refusal.is_none() && !is_ready(user))
@@ -94,7 +100,8 @@ pub async fn admit(world: &World, context: &Context) -> kube::Result<Users> {
     let mut own: Vec<EtcdUser> = all.into_iter().filter(is_own).map(Arc::unwrap_or_clone).collect();
     own.sort_by_key(|user| (user.creation_timestamp(), user.uid()));
     let secrets = context.secrets.get(&context.client, cluster, false).await?;
-    let issuer = if own.is_empty() { None } else { UserIssuer::new(cluster, &secrets) };
+    let may_sign = !own.is_empty() && desired::auth::is_managed(cluster) && !cluster.spec.paused;
+    let issuer = if may_sign { issuer(cluster, &secrets, context).await? } else { None };
     let versions: Vec<_> = secrets.iter().map(ResourceExt::resource_version).collect();
     let (mut admitted, mut all) = (Vec::new(), Vec::new());
     for (user, mut refusal) in own.iter().zip(plan::refusals(cluster, &own)) {
@@ -114,6 +121,26 @@ pub async fn admit(world: &World, context: &Context) -> kube::Result<Users> {
         all.push((user.clone(), refusal));
     }
     Ok(Users { admitted: Some(admitted), all })
+}
+
+/// Returns the issuer of the users' certificates, after recording on the CA's Secret that it has signed some.
+async fn issuer(cluster: &EtcdCluster, secrets: &[Secret], context: &Context) -> kube::Result<Option<UserIssuer>> {
+    if let Some((ca, fingerprint)) = unrecorded_ca(cluster, secrets) {
+        match act::patch_metadata(&context.client, ca, json!({"annotations": {HAD_USERS: fingerprint}})).await {
+            Err(error) if act::is_rejection(&error) => {
+                let (name, namespace, why) = (ca.name_any(), ca.namespace(), act::format_error(&error));
+                tracing::warn!(
+                    name,
+                    namespace,
+                    "EtcdUsers get no certificates until this Secret can be changed: {why}"
+                );
+                return Ok(None);
+            }
+            result => result?,
+        }
+        context.secrets.get(&context.client, cluster, true).await?;
+    }
+    Ok(UserIssuer::new(cluster, secrets))
 }
 
 async fn check_secret(
@@ -179,7 +206,7 @@ async fn sync_secret(
 
 fn has_enabled_auth(cluster: &EtcdCluster) -> bool {
     let mut conditions = cluster.status.iter().flat_map(|status| &status.conditions);
-    conditions.any(|one| one.type_ == AUTH_READY && is_applied(&one.reason))
+    cluster.spec.auth.enabled && conditions.any(|one| one.type_ == AUTH_READY && is_applied(&one.reason))
 }
 
 /// Returns whether this reason of `AuthReady` means that all changes were made.

@@ -155,7 +155,7 @@ async fn check_status(env: &PluginEnv) {
     let certificates = report["certificates"].as_array().unwrap().iter().map(|one| one["secret"].as_str().unwrap());
     assert_eq!(
         certificates.collect::<Vec<_>>(),
-        ["sample-ca", "sample-client-tls", "sample-peer-tls", "sample-server-tls"]
+        ["sample-ca", "sample-ca-peer", "sample-client-tls", "sample-peer-tls", "sample-server-tls"]
     );
     assert_eq!(report["notes"], serde_json::json!([]));
     assert!(!report["events"].as_array().unwrap().is_empty());

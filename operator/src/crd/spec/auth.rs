@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct Auth {
     /// Whether clients must authenticate, by the common name (CN) of their certificate or by user name and password.
+    /// Authentication stays on as long as the certificate of an EtcdUser would otherwise give full access.
     #[serde(default)]
     pub enabled: bool,
 

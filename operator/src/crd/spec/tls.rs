@@ -144,7 +144,7 @@ fn issuer_group() -> String {
 
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// The operator creates a CA for the cluster, and issues and renews its certificates.
+    /// The operator creates a CA, and issues and renews the certificates. Clients and peers get separate CAs.
     #[default]
     Auto,
     /// Certificates in Secrets that the user provides and renews.
