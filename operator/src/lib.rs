@@ -1,7 +1,8 @@
 //! The Kubernetes operator, which reconciles etcd clusters with their `EtcdCluster` resources.
 //!
-//! - [`run`]: the process. It serves probes ([`serve`]) and [`metrics`], wins the Lease ([`leader_election`]), and then runs the
-//!   controllers ([`watch`]). [`log`] sets up logging.
+//! - [`run`]: the process. It serves probes ([`serve`]) and [`metrics`], wins the Lease ([`leader_election`]), and then
+//!   runs the controllers ([`watch`]) for the clusters that no other installation has ([`ownership`]). [`log`] sets up
+//!   logging.
 //! - [`mod@reconcile`]: one reconcile. [`observe`] reads the current state, [`plan`] decides the next step, [`act`]
 //!   executes it, and [`status`] and [`events`] report it. [`backoff`] delays retries.
 //! - [`crd`]: the custom resources.
@@ -26,6 +27,7 @@ pub mod leader_election;
 pub mod log;
 pub mod metrics;
 pub mod observe;
+pub mod ownership;
 pub mod plan;
 pub mod quorum_size;
 pub mod reconcile;

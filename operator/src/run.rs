@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::kubernetes::api_client::Clients;
 use crate::metrics::Metrics;
+use crate::ownership::Installation;
 use crate::serve::{self, Health, Readiness};
 use crate::{leader_election, watch};
 
@@ -75,7 +76,8 @@ async fn run_as_leader(
     tokio::pin!(stop);
     let Some(namespace) = settings.lease_namespace else {
         metrics.set_leader(true);
-        return run_controllers(clients, settings.watch, metrics, health, stop).await;
+        let installation = settings.watch.identity.clone();
+        return run_controllers(clients, settings.watch, installation, metrics, health, stop).await;
     };
     let lease = leader_election::lease_name(settings.watch.namespace.as_deref());
     // A standby replica counts as ready.
@@ -95,7 +97,7 @@ async fn run_as_leader(
     health.set(Readiness::Starting);
     metrics.set_leader(true);
     tokio::select! {
-        result = run_controllers(clients, settings.watch, metrics, health, stop) => result?,
+        result = run_controllers(clients, settings.watch, format!("{namespace}/{lease}"), metrics, health, stop) => result?,
         // Leadership is lost, so in-flight reconciles are abandoned.
         lost = leadership.lost() => return Err(lost.into()),
     }
@@ -110,6 +112,7 @@ async fn run_as_leader(
 async fn run_controllers(
     clients: Clients,
     mut settings: watch::Settings,
+    installation: String,
     metrics: Arc<Metrics>,
     health: Health,
     stop: impl Future<Output = ()>,
@@ -123,7 +126,8 @@ async fn run_controllers(
     }
     let (stop_tx, stop_rx) = oneshot::channel::<()>();
     let stopped = async { drop(stop_rx.await) };
-    let watching = watch::run(clients, settings, metrics, health, stopped);
+    let installation = Arc::new(Installation { client: clients.requests.clone(), id: installation });
+    let watching = watch::run(clients, settings, installation, metrics, health, stopped);
     tokio::pin!(watching);
     tokio::select! {
         () = &mut watching => return Err(Error::WatchesStopped),

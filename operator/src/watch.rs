@@ -5,6 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -27,6 +28,7 @@ use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::SecretCache;
+use crate::ownership::Installation;
 use crate::reconcile::schedule::DrillHashes;
 use crate::reconcile::user::UserSecrets;
 use crate::reconcile::{self, AuthChecks, Context, Error, RETRY_INTERVAL, UpdateGate};
@@ -64,6 +66,7 @@ pub struct Settings {
 pub async fn run(
     clients: Clients,
     settings: Settings,
+    installation: Arc<Installation>,
     metrics: Arc<Metrics>,
     health: Health,
     stop: impl Future<Output = ()> + Send + 'static,
@@ -102,34 +105,35 @@ pub async fn run(
         .watches_stream(user_events, cluster_of_user(context.clone()))
         .reconcile_on(rollout_triggers(context.clone()))
         .graceful_shutdown_on(stop.clone())
-        .run(|object, context| no_panic(reconcile::cluster::reconcile(object, context)), error_policy, context.clone())
+        .run(
+            |object, context| no_panic(reconcile_cluster(&installation, object, context)),
+            error_policy,
+            context.clone(),
+        )
         .for_each(log_failure);
     let backup_loop = Controller::for_stream(backup_events, context.caches.backups.clone())
         .with_config(config())
         .watches_stream(job_events, |job: Job| ref_from_label(&job, label::BACKUP))
         .graceful_shutdown_on(stop.clone())
-        .run(|object, context| no_panic(reconcile::backup::reconcile(object, context)), error_policy, context.clone())
+        .run(if_owned(&installation, reconcile::backup::reconcile), error_policy, context.clone())
         .for_each(log_failure);
     let schedule_loop = Controller::for_stream(schedule_events, schedules)
         .with_config(config())
         .watches_stream(scheduled_backup_events, |backup: EtcdBackup| ref_from_label(&backup, label::SCHEDULE))
         .reconcile_on(schedule_triggers(context.clone()))
         .graceful_shutdown_on(stop.clone())
-        .run(|object, context| no_panic(reconcile::schedule::reconcile(object, context)), error_policy, context.clone())
+        .run(if_owned(&installation, reconcile::schedule::reconcile), error_policy, context.clone())
         .for_each(log_failure);
     let restore_loop = Controller::for_stream(restore_events, context.caches.restores.clone())
         .with_config(config())
         .graceful_shutdown_on(stop)
-        .run(
-            |object, context| no_panic(reconcile::restore_request::reconcile(object, context)),
-            error_policy,
-            context.clone(),
-        )
+        .run(if_owned(&installation, reconcile::restore_request::reconcile), error_policy, context.clone())
         .for_each(log_failure);
     let controllers = futures::future::join5(ready, cluster_loop, backup_loop, schedule_loop, restore_loop);
     tokio::select! {
         _ = controllers => {}
-        () = cleanup_loop(&context) => {}
+        () = cleanup_loop(&installation, &context) => {}
+        () = installation.run(&context.clusters) => {}
         () = report_faults(&context, health) => {}
     }
 }
@@ -161,6 +165,69 @@ fn schedule_triggers(context: Arc<Context>) -> impl Stream<Item = ObjectRef<Etcd
         let before = std::mem::replace(&mut known, context.schedules.state().into_iter().map(with_cluster).collect());
         stream::iter(Vec::from_iter(known.difference(&before).map(|(schedule, _)| schedule.clone())))
     })
+}
+
+/// Reconciles a cluster, unless another installation does. A change of the owner triggers a reconcile.
+fn reconcile_cluster(installation: &Arc<Installation>, cluster: Arc<EtcdCluster>, context: Arc<Context>) -> Reconcile {
+    let installation = installation.clone();
+    Box::pin(async move {
+        match installation.own(cluster).await? {
+            Some(cluster) if installation.is_foreign(&cluster) => Ok(Action::await_change()),
+            Some(cluster) => reconcile::cluster::reconcile(cluster, context).await,
+            None => Ok(Action::requeue(DEBOUNCE)),
+        }
+    })
+}
+
+type Reconcile = BoxFuture<'static, Result<Action, Error>>;
+
+/// A resource that the owner of its cluster reconciles.
+trait OfCluster: Resource<DynamicType = ()> {
+    fn cluster_name(&self) -> &str;
+
+    fn is_foreign(&self, installation: &Installation, context: &Context) -> bool {
+        let cluster = ObjectRef::new(self.cluster_name()).within(self.meta().namespace.as_deref().unwrap_or_default());
+        context.clusters.get(&cluster).is_some_and(|cluster| installation.is_foreign(&cluster))
+    }
+}
+
+impl OfCluster for EtcdBackup {
+    fn cluster_name(&self) -> &str {
+        &self.spec.cluster_name
+    }
+}
+
+impl OfCluster for EtcdBackupSchedule {
+    fn cluster_name(&self) -> &str {
+        &self.spec.cluster_name
+    }
+}
+
+impl OfCluster for EtcdRestore {
+    fn cluster_name(&self) -> &str {
+        &self.spec.cluster_name
+    }
+}
+
+/// Makes a reconciler skip the resources of another installation's clusters.
+fn if_owned<K, F>(
+    installation: &Arc<Installation>,
+    reconcile: fn(Arc<K>, Arc<Context>) -> F,
+) -> impl Fn(Arc<K>, Arc<Context>) -> Reconcile + use<K, F>
+where
+    K: OfCluster + Send + Sync + 'static,
+    F: Future<Output = Result<Action, Error>> + Send + 'static,
+{
+    let installation = installation.clone();
+    move |object, context| {
+        let installation = installation.clone();
+        Box::pin(async move {
+            if !context.caches_synced().await || object.is_foreign(&installation, &context) {
+                return Ok(Action::requeue(RETRY_INTERVAL));
+            }
+            no_panic(reconcile(object, context)).await
+        })
+    }
 }
 
 /// Turns a panic into a reconcile error, so that one resource can't crash the operator.
@@ -224,13 +291,18 @@ async fn log_failure<T>(result: Result<T, controller::Error<Error, watcher::Erro
 }
 
 /// Periodically cleans up after deleted clusters, because a delete event may be missed.
-async fn cleanup_loop(context: &Context) {
+async fn cleanup_loop(installation: &Installation, context: &Context) {
     if !context.caches_synced().await {
         return std::future::pending().await;
     }
     loop {
         tokio::time::sleep(CLEANUP_INTERVAL).await;
         context.prune_deleted();
+        // The gauges of a cluster that another installation has taken over would never change again.
+        let clusters = context.clusters.state().into_iter().filter(|cluster| !installation.is_foreign(cluster));
+        context.metrics.retain(&clusters.filter_map(|cluster| cluster.uid()).collect());
+        let schedules = context.schedules.state().into_iter().filter(|one| !one.is_foreign(installation, context));
+        context.metrics.retain_schedules(&schedules.filter_map(|schedule| schedule.uid()).collect());
         act::pvc_finalizer::remove_from_orphans(&context.client, &context.caches).await;
     }
 }

@@ -176,6 +176,25 @@ async fn standby_replica_takes_over_when_leader_is_killed() {
     assert!(lease["spec"]["holderIdentity"].as_str().is_none_or(str::is_empty), "{lease:#}");
 }
 
+#[tokio::test]
+async fn second_installation_leaves_cluster_alone_until_the_first_has_stopped() {
+    let mut env = OperatorEnv::start(1).await.unwrap();
+    env.kubernetes.apply(crate::SINGLE).await.unwrap();
+    env.wait_running("sample", 1).await.unwrap();
+    let (netns, _second) = (env.netns_runtime().unwrap(), env.replica("second", 8081).unwrap());
+    until_leads(&netns, 8081).await;
+    env.patch_spec("sample", json!({"replicas": 2})).await.unwrap();
+    env.wait_running("sample", 2).await.unwrap();
+    let has_acted = async || http_get(&netns, 8081, "/metrics").await.1.contains("quorate_operator_steps_total{");
+    assert!(!has_acted().await);
+
+    env.kill().await.unwrap();
+    env.patch_spec("sample", json!({"replicas": 1})).await.unwrap();
+    let cluster = env.wait_running("sample", 1).await.unwrap();
+    assert_eq!(cluster["metadata"]["annotations"]["quorate.io/operator"], "default/quorate-operator");
+    assert!(has_acted().await);
+}
+
 async fn is_leader(netns: &NetnsRuntime, port: u16) -> bool {
     http_get(netns, port, "/metrics").await.1.lines().any(|line| line == "quorate_operator_leads 1")
 }
