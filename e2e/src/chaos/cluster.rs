@@ -356,6 +356,8 @@ impl Cluster {
             (trial.has(FrequentSnapshots), "--snapshot-count=50 --snapshot-catchup-entries=10"),
             (trial.has(WalVolume), &format!("--wal-dir={}", member.wal_dir().display())),
             (trial.has(Event::ExceedQuota), &format!("--quota-backend-bytes={}", quota_mib << 20)),
+            // That event fills the quota with history, and the check of the watches needs all of it.
+            (trial.has(Event::ExceedQuota), "--auto-compaction-retention=0"),
         ];
         flags.extend(
             optional.iter().filter(|(is_set, _)| *is_set).flat_map(|(_, line)| line.split(' ').map(String::from)),

@@ -170,3 +170,37 @@ async fn kube_apiserver_survives_leader_failover() {
     drop(api);
     cluster.check_hashes_match().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs tools, time"]
+async fn kube_apiserver_keeps_watching_and_compacting_when_the_member_compacts_further() {
+    let cluster = Cluster::builder(Flavour::Quorate, 1).flag("--quota-backend-bytes=16777216").start().await.unwrap();
+    let flags = ["--etcd-compaction-interval=3s"];
+    let mut api = ApiServer::start(&cluster.endpoints(), cluster.dir(), "kube-apiserver", &flags).await.unwrap();
+    let mut watch = api.watch(&format!("{CONFIG_MAPS}?watch=1")).await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    let compactions = async |client: &mut etcd_client::Client| {
+        client.get("compact_rev_key", None).await.unwrap().kvs().first().map_or(0, |pair| pair.version())
+    };
+
+    // Several quotas in each interval, so each revision is compacted before the API server gets to it.
+    let (mut names, first) = (Vec::new(), compactions(&mut client).await);
+    let mut revision = 0;
+    while compactions(&mut client).await < first + 3 {
+        for _ in 0..8 {
+            revision = client.put("filler", vec![0; 1 << 20], None).await.unwrap().header().unwrap().revision();
+        }
+        names.push(format!("object-{revision}"));
+        api.expect(Method::POST, CONFIG_MAPS, Some(&config_map(&names[names.len() - 1]))).await.unwrap();
+    }
+    wait_for_added(&mut watch, &names).await;
+    // The member has space now, so only the API server can compact the last revision.
+    wait::until("the API server's next compaction", WATCH_TIMEOUT, async || {
+        let read = client.get("filler", Some(etcd_client::GetOptions::new().with_revision(revision))).await;
+        let is_compacted = read.is_err_and(|error| error.to_string().contains("has been compacted"));
+        Ok(if is_compacted { Check::Ready(()) } else { Check::Pending(format!("revision {revision} exists")) })
+    })
+    .await
+    .unwrap();
+    api.ready().await.unwrap();
+}

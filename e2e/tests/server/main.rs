@@ -6,6 +6,7 @@ mod backup;
 mod bootstrap;
 mod cluster;
 mod console;
+mod history;
 mod process;
 mod proxy;
 mod recovery;

@@ -445,7 +445,6 @@ mod tests {
         assert_eq!(config.initial_cluster, "default=http://localhost:2380");
         assert_eq!(config.initial_cluster_token, "etcd-cluster");
         assert_eq!(config.initial_cluster_state, InitialClusterState::New);
-        assert_eq!(config.auto_compaction, AutoCompaction::Off);
         assert_eq!(config.compaction_batch_limit, 1000);
         assert_eq!(config.compaction_sleep_interval, Duration::from_millis(10));
         assert_eq!(config.watch_progress_notify_interval, Duration::from_secs(600));
@@ -659,6 +658,7 @@ mod tests {
     #[test]
     fn auto_compaction_accepts_hours_durations_and_revisions() {
         let periodic = |seconds| AutoCompaction::Periodic(Duration::from_secs(seconds));
+        assert_eq!(config(&[]).auto_compaction, AutoCompaction::ForSpace);
         for (mode, retention, expected) in [
             ("periodic", "0", AutoCompaction::Off),
             ("revision", "0", AutoCompaction::Off),
@@ -666,7 +666,8 @@ mod tests {
             ("periodic", "5m", periodic(300)),
             ("periodic", "0s", AutoCompaction::Off),
             ("", "1", periodic(3600)),
-            ("periodic", "", AutoCompaction::Off),
+            ("periodic", "", AutoCompaction::ForSpace),
+            ("revision", "", AutoCompaction::ForSpace),
             ("revision", "1000", AutoCompaction::Revision(1000)),
         ] {
             let flags = [format!("--auto-compaction-mode={mode}"), format!("--auto-compaction-retention={retention}")];

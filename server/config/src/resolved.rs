@@ -108,7 +108,7 @@ pub struct Config {
     pub unsafe_no_fsync: bool,
 
     // --- history and checks ---
-    /// `--auto-compaction-mode` and `--auto-compaction-retention`. Default off.
+    /// `--auto-compaction-mode` and `--auto-compaction-retention`.
     pub auto_compaction: AutoCompaction,
     /// `--compaction-batch-limit`: number of revisions that a compaction deletes in one step. Default 1000 (also for
     /// 0).
@@ -182,10 +182,13 @@ pub enum OnDataLoss {
     Stop,
 }
 
-/// Auto-compaction policy, which the leader applies.
+/// Auto-compaction policy. All but `Off` also compact before the history fills the quota or the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoCompaction {
+    /// Keeps all history, as etcd does by default.
     Off,
+    /// Keeps as much history as fits. This is the default.
+    ForSpace,
     /// Keeps the history of this period.
     Periodic(Duration),
     /// Keeps this many revisions, at least 1.

@@ -165,6 +165,7 @@ pub(super) fn auto_compaction(r: &FlagReader) -> Result<AutoCompaction, Error> {
     // A plain decimal number, as in Go's `Atoi`: prefixes such as `0x` are refused.
     let number = text.parse::<i64>().ok().filter(|number| *number >= 0);
     match (mode.as_str(), number) {
+        ("periodic" | "revision", None) if text.is_empty() => Ok(AutoCompaction::ForSpace),
         ("periodic" | "revision", Some(0)) => Ok(AutoCompaction::Off),
         ("revision", Some(revisions)) => Ok(AutoCompaction::Revision(revisions)),
         ("revision", None) => refuse("use a number of revisions with --auto-compaction-mode=revision"),

@@ -14,7 +14,7 @@ mod publish;
 mod server_versions;
 mod version;
 
-pub use compaction::compact_periodically;
+pub use compaction::{CompactionGate, SpaceNotFreed, compact_for_space, compact_periodically};
 pub use corruption::{
     CorruptionChecker, check_compact_hashes, check_on_checksum_mismatch, initial_corruption_check,
     is_comparable_with_etcd, periodic_corruption_check,

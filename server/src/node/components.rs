@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use quorate_api::client;
@@ -76,6 +77,9 @@ pub fn run_jobs<L: FnMut() -> io::Result<DiskStatus> + Send + 'static>(
     let version = jobs::monitor_cluster_version(raft.clone(), store.clone(), dial.clone());
     let downgrade = jobs::monitor_downgrade(raft.clone(), store.clone(), dial.clone(), config.downgrade_check_time);
     let compaction = jobs::compact_periodically(raft.clone(), store.clone(), config.auto_compaction);
+    let history = member
+        .compaction_gate()
+        .map(|gate| jobs::compact_for_space(raft.clone(), store.clone(), gate.clone(), config.max_request_bytes));
     let space = jobs::watch_disks(raft.clone(), store.clone(), check_space, disk_full_gate.clone());
     let alarm = jobs::maintain_disk_alarm(raft.clone(), store.clone());
     let events = jobs::evict_old_events(store.clone());
@@ -93,6 +97,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<DiskStatus> + Send + 'static>(
         version.boxed(),
         downgrade.boxed(),
         compaction.boxed(),
+        OptionFuture::from(history).map(drop).boxed(),
         corruption.boxed(),
         compactions.boxed(),
         checksums.boxed(),

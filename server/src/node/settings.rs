@@ -156,6 +156,7 @@ fn discovery(discovery: Option<&Discovery>) -> Settings {
 fn history(config: &Config) -> Settings {
     let (mode, retention) = match config.auto_compaction {
         AutoCompaction::Off => ("periodic", duration(Duration::ZERO)),
+        AutoCompaction::ForSpace => ("periodic", "".into()),
         AutoCompaction::Periodic(period) => ("periodic", duration(period)),
         AutoCompaction::Revision(revisions) => ("revision", revisions.to_string().into()),
     };

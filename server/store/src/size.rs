@@ -4,6 +4,9 @@
 //! and the quota must not depend on that. The result is close to the size of a bbolt file with the same rows: each row
 //! has a fixed overhead, and the total is a whole number of 4 KiB pages.
 
+use quorate_machine::full_disk::DiskSpace;
+
+use super::Store;
 use super::backend::Family;
 
 /// Size of a row's element header in a bbolt leaf page.
@@ -11,14 +14,38 @@ const ROW_OVERHEAD_BYTES: i64 = 16;
 const PAGE_BYTES: i64 = 4096;
 /// Size of a bbolt database without rows: two meta pages, the free list, the root and one leaf.
 const EMPTY_BYTES: i64 = 5 * PAGE_BYTES;
+/// What the WAL takes however small the database is: two full segments, the active one and the spare.
+const WAL_BYTES: u64 = 4 * 64_000_000;
 
 /// Sizes in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
-    /// The largest `in_use` since the last defragmentation. The quota is compared with this value.
+    /// The largest `in_use` since the last defragmentation. Without automatic compaction, the quota is compared with
+    /// this value, as in etcd.
     pub total: i64,
     /// Size of the rows that the store contains.
     pub in_use: i64,
+}
+
+impl Store {
+    /// Lowers [`Size::total`] to [`Size::in_use`]. RocksDB returns the space by itself, so this rewrites no file.
+    pub fn reset_total_size(&self) {
+        let _guard = self.shared.lock_writer();
+        let mut state = self.shared.write();
+        state.total_bytes = in_use(state.rows_bytes);
+        self.shared.publish(&state);
+    }
+
+    /// Returns the size in use that the store's disk holds under constant overwrites, if nothing else uses that disk.
+    pub fn disk_capacity(&self) -> Option<u64> {
+        let backend = self.shared.read().backend.clone();
+        backend.disk_space().map(capacity)
+    }
+}
+
+/// Each byte in use takes up to three, with the removed rows that RocksDB's files still have and a longer WAL.
+fn capacity(disk: DiskSpace) -> u64 {
+    (disk.size.saturating_sub(disk.min_free() + disk.reserved() + WAL_BYTES) / 3).max(disk.size / 16)
 }
 
 /// Returns the bytes that one row adds to the size. Metadata rows add nothing, because the size of an empty database

@@ -201,6 +201,8 @@ pub(super) mod meta {
     pub const LOGGED: &str = "logged";
     /// Contains the [`TermHistory`]. Written with the first entry of each term.
     pub const TERMS: &str = "terms";
+    /// Contains pairs of a Unix time in milliseconds and the revision at that time, in 8 bytes each.
+    pub const REVISION_TIMES: &str = "revision_times";
 
     /// The last applied position, with the store's revision and total size at that position.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -77,12 +77,13 @@ async fn upgrade_and_roll_back(hosts: &Hosts) {
 async fn recover_from_nospace(hosts: &Hosts) {
     hosts.members("echo ETCD_QUOTA_BACKEND_BYTES=2000000 >>/etc/default/quorate; systemctl restart quorate").await;
     hosts.admin("until etcdctl endpoint health; do sleep 0.2; done").await;
-    let fill = "for n in $(seq 8); do openssl rand -hex 200000 | etcdctl put /app/large; done";
+    let fill = "for n in $(seq 8); do openssl rand -hex 200000 | etcdctl put /app/large/$n; done";
     hosts.assert_fails(fill, "database space exceeded").await;
 
     let mut page = Page::read("operate/out-of-space.md");
     let output = hosts.follow(page.through("Diagnose")).await;
     assert!(output.contains("alarm:NOSPACE") && output.contains(r#""dbSizeQuota":2000000"#), "{output}");
+    hosts.admin("etcdctl del --prefix /app/large/").await;
     hosts.follow(page.through("Free space")).await;
     hosts.admin("openssl rand -hex 200000 | etcdctl put /app/large").await;
 
@@ -108,7 +109,7 @@ async fn tls_is_enabled_without_downtime_as_documented() {
     hosts.follow(deploy.through("Create the certificates")).await;
     hosts.members(START_WITHOUT_TLS).await;
     hosts.admin("export ETCDCTL_ENDPOINTS=10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379; etcdctl put before tls").await;
-    for check in ["Automatic compaction", "mTLS and authentication", "Backups"] {
+    for check in ["mTLS and authentication", "Backups"] {
         let result = hosts.try_follow(Page::read("start/production.md").section(check)).await;
         assert!(result.is_err(), "{check} must fail with the default settings");
     }

@@ -180,7 +180,8 @@ async fn usage_load_and_audit_pages_name_prefix_and_user() {
 }
 
 async fn recovers_from_nospace(flavour: Flavour) {
-    let cluster = Cluster::builder(flavour, 1).flag("--quota-backend-bytes=4000000").start().await.unwrap();
+    let builder = Cluster::builder(flavour, 1).flag("--auto-compaction-retention=0");
+    let cluster = builder.flag("--quota-backend-bytes=4000000").start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let value: Vec<u8> = (0..200_000).map(|_| rand::random()).collect();
     wait::until("a full database", WAIT_TIMEOUT, async || {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use quorate_activity::Client;
-use quorate_config::Config;
+use quorate_config::{AutoCompaction, Config};
 use quorate_consensus as consensus;
+use quorate_jobs::{CompactionGate, SpaceNotFreed};
 use quorate_policy::Maxima;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::RequestError::{QuotaExceeded, TooManyLeases};
@@ -35,6 +36,7 @@ struct Inner {
     store: Store,
     authenticator: Authenticator,
     limits: Limits,
+    compaction_gate: Option<Arc<CompactionGate>>,
     long_reads: ReadLimiter,
     short_reads: ReadLimiter,
     state_reads: ReadLimiter,
@@ -55,6 +57,8 @@ pub struct Limits {
     pub max_request_bytes: usize,
     /// Size of the database in bytes at which the NOSPACE alarm is raised; `None` for no limit.
     pub quota_bytes: Option<u64>,
+    /// Whether history may fill the quota, as in etcd.
+    pub keeps_all_history: bool,
     /// The budget at the start.
     pub memory: Budget,
     /// Minimum lease TTL in seconds. Shorter TTLs are raised to it.
@@ -73,6 +77,7 @@ impl Limits {
             max_txn_ops: config.max_txn_ops,
             max_request_bytes: config.max_request_bytes,
             quota_bytes: config.quota_backend_bytes,
+            keeps_all_history: config.auto_compaction == AutoCompaction::Off,
             memory,
             min_lease_ttl_s,
             slow_read: config.warning_apply_duration,
@@ -95,6 +100,7 @@ impl Member {
             store,
             authenticator,
             limits,
+            compaction_gate: (!limits.keeps_all_history).then(|| Arc::new(CompactionGate::new(limits.quota_bytes))),
             long_reads: ReadLimiter::long(limits.memory),
             short_reads: ReadLimiter::short(limits.memory),
             state_reads: ReadLimiter::state(),
@@ -193,6 +199,11 @@ impl Member {
 
     pub fn limits(&self) -> &Limits {
         &self.0.limits
+    }
+
+    /// `None` if this member keeps all history.
+    pub fn compaction_gate(&self) -> Option<&Arc<CompactionGate>> {
+        self.0.compaction_gate.as_ref()
     }
 
     pub fn header(&self, revision: i64) -> pb::ResponseHeader {
@@ -328,9 +339,15 @@ impl Member {
     }
 
     /// Rejects a request that adds `cost_bytes` if a majority of members have a full disk, or if the database would
-    /// reach its quota. The latter also raises the NOSPACE alarm.
+    /// reach its quota. The latter also raises the NOSPACE alarm. If history is in the way, waits for its compaction.
     pub async fn check_quota(&self, cost_bytes: usize) -> Result<(), Status> {
-        let size = self.0.store.size().total.max(0) as u64;
+        let size = match self.compaction_gate().filter(|_| cost_bytes > 0) {
+            Some(gate) => {
+                let admitted = gate.admit(&self.0.store, cost_bytes as u64, self.0.raft.request_timeout()).await;
+                admitted.map_err(|SpaceNotFreed| status::raft(consensus::Error::Timeout))?
+            }
+            None => self.0.store.size().total.unsigned_abs(),
+        };
         let quota_bytes = match quota::check(cost_bytes, self.0.raft.refuses_growth(), size, self.0.limits.quota_bytes)
         {
             None => return Ok(()),

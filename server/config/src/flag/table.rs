@@ -212,7 +212,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Clustering, "strict-reconfig-check", Bool, "true", Used, "Reject membership changes that would cause quorum loss."),
     flag(Clustering, "on-data-loss", Choice(&["replace", "stop"]), "replace", Used, "What to do if this member's data is lost or corrupt: 'replace' rejoins the cluster as a new member, 'stop' exits with an error."),
     flag(Clustering, "pre-vote", Bool, "true", Used, "Enable Raft pre-vote, so that a rejoining member doesn't disrupt a healthy leader."),
-    flag(Clustering, "auto-compaction-retention", Text, "0", Used, "MVCC history to keep: a duration (a bare number is hours), or a number of revisions. 0 disables auto-compaction."),
+    flag(Clustering, "auto-compaction-retention", Text, "", Used, "MVCC history to keep: a duration (a bare number is hours), or a number of revisions. By default, and whenever less fits, as much as the quota and the disk hold. 0 keeps all history, until the quota stops writes."),
     flag(Clustering, "auto-compaction-mode", Text, "periodic", Used, "Meaning of --auto-compaction-retention: 'periodic' for a duration, 'revision' for a number of revisions."),
     flag(Clustering, "discard-v2-keys", Bool, "false", Used, "Import a data directory of etcd even if it has keys of the v2 API, and leave those out."),
     flag(Clustering, "v2-deprecation", Choice(&["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "write-only", V2_STORE, "Phase of the v2 store's removal. Without effect."),

@@ -361,6 +361,11 @@ impl Handle {
         probe::check_reachable(&self.0.local.transport, target, peer_urls).await
     }
 
+    /// Returns the oldest revision that the watchers of another member need. It has no timeout.
+    pub async fn oldest_watched_on(&self, peer: &Member) -> Result<Option<i64>, tonic::Status> {
+        probe::oldest_watched(&self.0.local.transport, peer.id, self.insight_channel(peer.id, &peer.peer_urls)?).await
+    }
+
     /// Requests a hash of another member's key history.
     pub async fn peer_hash_kv(
         &self,

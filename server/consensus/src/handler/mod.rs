@@ -25,7 +25,7 @@ use crate::native::Native;
 use crate::native::read_index::Requester;
 use crate::observer::{Direction, SnapshotTransfer};
 use crate::transport::rejoin::CommittedLost;
-use crate::transport::wire;
+use crate::transport::{probe, wire};
 use crate::types::{self, TypeConfig};
 
 /// Why an RPC from a peer failed.
@@ -83,7 +83,13 @@ impl<'a> PeerHandler<'a> {
         if let Some(ip) = ip {
             transport.on_probe(from, ip, headers);
         }
-        crate::transport::probe::probe_response(transport)
+        let mut response = probe::probe_response(transport);
+        if headers.contains_key(probe::WATCHED_HEADER)
+            && let Some(revision) = self.0.local().store.oldest_watched()
+        {
+            response.metadata_mut().insert(probe::WATCHED_HEADER, revision.into());
+        }
+        response
     }
 
     /// Decodes a vote or pre-vote request, and records the sender's last log position.

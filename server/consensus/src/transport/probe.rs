@@ -33,6 +33,9 @@ const COMMIT_INDEX_HEADER: &str = "x-quorate-commit-index";
 /// The responding member's term, if it has won that election.
 const ELECTED_HEADER: &str = "x-quorate-elected";
 
+/// In a request, asks for the oldest revision that the member's watchers need. The response has it, if there is one.
+pub const WATCHED_HEADER: &str = "x-quorate-oldest-watched";
+
 /// Returns this member's response to a probe.
 pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     let mut response = Response::new(ProbeResponse {});
@@ -81,6 +84,13 @@ pub async fn committed(transport: &Transport, target: u64) -> Option<Position> {
 pub async fn active_peers(transport: &Transport, target: u64) -> Option<Vec<u64>> {
     let response = request_probe(transport, target, Traffic::Heartbeat).await?.ok()?;
     response.metadata().get_all(ACTIVE_PEER_HEADER).iter().map(|id| id.to_str().ok()?.parse().ok()).collect()
+}
+
+/// Returns the oldest revision that another member's watchers need.
+pub async fn oldest_watched(transport: &Transport, target: u64, channel: Channel) -> Result<Option<i64>, Status> {
+    let mut request = transport.request(target, ProbeRequest {});
+    request.metadata_mut().insert(WATCHED_HEADER, 0.into());
+    Ok(parse_header(PresenceClient::new(channel).probe(request).await?.metadata(), WATCHED_HEADER))
 }
 
 async fn request_probe(

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 pub use memory::MemoryBackend;
 use quorate_machine::disk::Disk;
+use quorate_machine::full_disk::DiskSpace;
 pub use rewind::rewind;
 pub(crate) use rocks::write_sst_file;
 pub use rocks::{RocksBackend, RocksEngine};
@@ -208,6 +209,11 @@ pub trait Backend: View {
     /// Returns whether a flush is likely to find enough space on the disk.
     fn has_space_to_flush(&self) -> bool {
         true
+    }
+
+    /// Returns the size and the free space of the disk, if they are known.
+    fn disk_space(&self) -> Option<DiskSpace> {
+        None
     }
 
     /// Rewrites the files without rows that were deleted or overwritten.

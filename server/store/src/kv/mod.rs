@@ -7,6 +7,7 @@ mod history;
 pub mod index;
 mod pages;
 pub(crate) mod read;
+pub(crate) mod reclaimable;
 pub(crate) mod revision_blocks;
 pub mod row;
 mod span;

@@ -154,7 +154,7 @@ pub fn bytes_length(bytes: &[u8]) -> usize {
     if bytes.is_empty() { 0 } else { 1 + varint_len(bytes.len() as u64) + bytes.len() }
 }
 
-fn number_length(number: i64) -> usize {
+pub(super) fn number_length(number: i64) -> usize {
     if number == 0 { 0 } else { 1 + varint_len(number as u64) }
 }
 

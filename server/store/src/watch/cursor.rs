@@ -10,6 +10,7 @@ use super::catch_up::HistoryChunk;
 use super::inbox::{Inbox, RevisionSpan};
 use super::large::{LargeRevision, Reservation};
 use super::matcher::Matcher;
+use super::needed::NONE;
 use super::watcher::Watcher;
 use super::{Error, Frame, History, Hub, Range, WatchBatch, WatchSpec};
 
@@ -39,6 +40,10 @@ pub struct Cursor {
     /// cancelled or have caught up.
     pub(super) unsynced: VecDeque<i64>,
     pub(super) unsynced_count: usize,
+    /// No lagging watcher needs an earlier revision.
+    unsynced_from: i64,
+    /// The steps since `unsynced_from` was exact.
+    unscanned_steps: usize,
     /// History that was read but isn't delivered yet.
     pub(super) chunk: Option<HistoryChunk>,
     /// IDs of the watchers with pending deliveries.
@@ -74,6 +79,8 @@ pub enum CreateError {
 
 /// Maximum number of revisions delivered in one step, so that the stream's task can do other work in between.
 pub(super) const STEP_FRAMES: usize = 1000;
+/// On average, a step visits this many watchers to find the one that lags most.
+const SCANNED_WATCHERS_PER_STEP: usize = 256;
 
 impl Cursor {
     pub fn new(hub: &Hub, history: Arc<dyn History>) -> Self {
@@ -91,6 +98,8 @@ impl Cursor {
             head: revision,
             unsynced: VecDeque::new(),
             unsynced_count: 0,
+            unsynced_from: NONE,
+            unscanned_steps: 0,
             chunk: None,
             dirty: Vec::new(),
             large: None,
@@ -208,6 +217,7 @@ impl Cursor {
         // A reservation covers only one batch.
         if self.unsynced_count > 0 && self.large.is_none() && self.reservation.is_none() {
             self.catch_up(&mut batches).await?;
+            self.update_unsynced_from();
         }
         self.report_backlog(0, delivered);
         debug_assert!(self.dirty.is_empty(), "a step returns every event that it has queued");
@@ -303,9 +313,20 @@ impl Cursor {
         self.report_backlog(events, 0);
     }
 
-    /// Updates the numbers for [`Hub::backlog`], which must see them even if this stream is never polled again.
+    fn update_unsynced_from(&mut self) {
+        self.unscanned_steps += 1;
+        if self.unscanned_steps * SCANNED_WATCHERS_PER_STEP >= self.watchers.len() {
+            let unsynced = self.watchers.values().filter(|watcher| watcher.unsynced);
+            self.unsynced_from = unsynced.map(|watcher| watcher.next_revision).min().unwrap_or(NONE);
+            self.unscanned_steps = 0;
+        }
+    }
+
+    /// Updates the numbers for [`Hub::backlog`] and [`Hub::oldest_needed`], which must see them even if this stream is
+    /// never polled again.
     fn report_backlog(&self, taken: usize, delivered: usize) {
-        let Inbox { taken_events, synced_watchers, .. } = &*self.inbox;
+        let Inbox { taken_events, synced_watchers, needed, .. } = &*self.inbox;
+        needed.set(self.unread.map_or(NONE, |_| self.position + 1).min(self.unsynced_from));
         let events = (taken_events.load(Ordering::Relaxed) + taken).saturating_sub(delivered);
         taken_events.store(if self.unread.is_some() { events } else { 0 }, Ordering::Relaxed);
         synced_watchers.store(self.watchers.len() - self.unsynced_count, Ordering::Relaxed);
@@ -359,6 +380,7 @@ impl Cursor {
         if let Some(watcher) = self.watchers.get_mut(&id).filter(|watcher| !watcher.unsynced) {
             watcher.unsynced = true;
             watcher.next_revision = watcher.next_revision.max(from);
+            self.unsynced_from = self.unsynced_from.min(watcher.next_revision);
             self.unsynced.push_back(id);
             self.adjust_unsynced_count(1);
         }
@@ -368,7 +390,7 @@ impl Cursor {
         debug_assert!((0..=self.watchers.len() as i64).contains(&(self.unsynced_count as i64 + change)));
         self.unsynced_count = self.unsynced_count.saturating_add_signed(change as isize);
         if self.unsynced_count == 0 {
-            (self.chunk, self.unsynced) = (None, VecDeque::new());
+            (self.chunk, self.unsynced, self.unsynced_from) = (None, VecDeque::new(), NONE);
         }
         self.hub.counters().slow_watchers.fetch_add(change, Ordering::Relaxed);
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -11,6 +12,7 @@ use tokio::sync::{Semaphore, watch};
 use super::inbox::{Inbox, RevisionSpan};
 use super::large::Budget;
 use super::matcher::Matcher;
+use super::needed::{NONE, Needed, STALL_TIMEOUT};
 use super::ring::{Ring, Slot};
 use super::{Event, Frame, Range, Subscription};
 use crate::kv::revision::Revision;
@@ -131,6 +133,8 @@ struct Shared {
     index: Mutex<StreamIndex>,
     history_readers: Arc<Semaphore>,
     budget: Budget,
+    /// What all watchers need while this member lags behind the cluster: its next revision.
+    unpublished: Needed,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +146,9 @@ struct StreamIndex {
     last_subscription: Subscription,
     /// Streams to wake when the next revision is published, even without an event for them.
     waiting: Vec<Arc<Inbox>>,
+    /// Where and when the last stream that watched all keys ended, until the next one starts. A recorder or a mirror
+    /// that reconnects must still find its history.
+    ended: Option<(i64, Instant)>,
 }
 
 impl Hub {
@@ -156,6 +163,7 @@ impl Hub {
             counters: Counters::default(),
             revision: AtomicI64::new(revision),
             index: Mutex::default(),
+            unpublished: Needed::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -268,6 +276,21 @@ impl Hub {
         Backlog { slow_watchers, pending_events }
     }
 
+    /// Returns the oldest revision that a watcher needs, unless that watcher is stalled or behind `compacted`. Visits
+    /// every stream.
+    pub fn oldest_needed(&self, compacted: i64, now: Instant) -> Option<i64> {
+        let (inboxes, ended) = {
+            let index = self.shared.index.lock();
+            (index.inboxes.clone(), index.ended)
+        };
+        let ended = ended.filter(|(_, time)| now.saturating_duration_since(*time) < STALL_TIMEOUT);
+        let next = if self.counters().watchers() > 0 { self.revision().saturating_add(1) } else { NONE };
+        let streams = inboxes.iter().flatten().map(|inbox| inbox.needed.unless_stalled(inbox.first_unread(), now));
+        let all = streams.chain(ended.map(|(revision, _)| revision));
+        let all = all.chain([self.shared.unpublished.unless_stalled(next, now)]);
+        all.filter(|revision| (compacted..NONE).contains(revision)).min()
+    }
+
     /// Frees old events from the in-memory buffer. Call it periodically: each call evicts the events that were already
     /// buffered at the previous call. Streams that still need them read them from the store.
     pub fn evict_old(&self) {
@@ -358,10 +381,14 @@ impl Hub {
     pub(super) fn close<'a>(&self, slot: u32, ranges: impl Iterator<Item = &'a Range>) {
         self.shared.counters.streams.fetch_sub(1, Ordering::Relaxed);
         let mut index = self.shared.index.lock();
+        let inbox = index.inboxes[slot as usize].take();
         for range in ranges {
             index.matcher.remove(range, slot);
+            if let Some(inbox) = inbox.as_ref().filter(|_| range.is_all_keys()) {
+                let needed = inbox.needed.get().min(inbox.first_unread()).min(self.revision().saturating_add(1));
+                index.ended = Some((needed, Instant::now()));
+            }
         }
-        index.inboxes[slot as usize] = None;
         index.free.push(slot);
     }
 
@@ -370,6 +397,7 @@ impl Hub {
     pub(super) fn subscribe(&self, slot: u32, range: &Range) -> (Subscription, i64) {
         let mut index = self.shared.index.lock();
         index.matcher.insert(range, slot);
+        index.ended.take_if(|_| range.is_all_keys());
         index.last_subscription += 1;
         if let Some(inbox) = &index.inboxes[slot as usize] {
             inbox.subscription.store(index.last_subscription, Ordering::Relaxed);

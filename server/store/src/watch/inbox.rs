@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::needed::{NONE, Needed};
+
 /// The revisions that may have events for one stream. The hub adds revisions, and the stream takes them. Only the first
 /// and the last revision are stored, so the size doesn't grow.
 #[derive(Debug, Default)]
@@ -14,6 +16,8 @@ pub(super) struct Inbox {
     /// For metrics: the events that the stream has taken but not delivered, and the watchers that wait behind them.
     pub(super) taken_events: AtomicUsize,
     pub(super) synced_watchers: AtomicUsize,
+    /// The oldest revision that the stream has taken but not delivered, or that a lagging watcher must read.
+    pub(super) needed: Needed,
     notify: Notify,
     /// Sequence number of the last `Hub::publish` call with an event for the stream, so that each call wakes the stream
     /// only once.
@@ -56,6 +60,11 @@ impl Inbox {
     /// Estimates the number of events that the stream has yet to deliver.
     pub(super) fn pending_events(&self) -> usize {
         self.unread.lock().1 + self.taken_events.load(Ordering::Relaxed)
+    }
+
+    /// Returns the first revision that the stream hasn't taken yet, or [`NONE`].
+    pub(super) fn first_unread(&self) -> i64 {
+        self.unread.lock().0.map_or(NONE, |span| span.first)
     }
 
     pub(super) fn has_unread(&self) -> bool {

@@ -17,6 +17,7 @@ mod intervals;
 mod large;
 mod matcher;
 mod memory;
+mod needed;
 mod range;
 mod ring;
 mod watcher;
@@ -28,6 +29,7 @@ pub use history::{Error, EventVisitor, History, KeyFilter};
 pub use hub::{Backlog, Counters, Hub, Options};
 pub use large::WatchedEvents;
 pub use memory::MemoryHistory;
+pub use needed::STALL_TIMEOUT;
 pub use range::{KeyBounds, Range};
 pub use watcher::{Filters, WatchSpec};
 

@@ -35,6 +35,10 @@ impl Range {
         }
     }
 
+    pub(super) fn is_all_keys(&self) -> bool {
+        matches!(self, Self::Span { start, end: None } if start[..] == [0])
+    }
+
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
             Self::Key(only) => only == key,

@@ -380,3 +380,27 @@ fn hash_kv_is_stable_when_compaction_removes_last_key() {
         assert_eq!(subject.store.hash_kv(4).unwrap(), hash);
     });
 }
+
+#[test]
+fn reclaimable_bytes_are_what_each_compaction_frees() {
+    let mut subject = TestStore::in_memory();
+    // More keys than one lock covers, and more revisions than are kept apart.
+    for number in 0..3000 {
+        let key = format!("key-{}", number % 1300);
+        subject.put(&key, &"x".repeat(number % 500));
+        if number % 7 == 0 {
+            subject.delete(&key, "");
+        }
+    }
+    let (sizes, before) = (subject.store.reclaimable().unwrap(), subject.store.size().in_use);
+    assert_eq!((sizes.live_bytes + sizes.history_bytes()) as i64, before);
+    for bytes in [1, sizes.history_bytes() / 2, sizes.history_bytes()] {
+        let revision = sizes.revision_that_frees(bytes).unwrap();
+        subject.compact(revision);
+        subject.wait_compaction(revision);
+        let freed = before - subject.store.size().in_use;
+        // The size is rounded to pages.
+        assert!(freed.abs_diff(sizes.freed_at(revision) as i64) < 4096, "{freed} at {revision}");
+    }
+    assert_eq!(subject.store.reclaimable().unwrap().history_bytes(), 0);
+}

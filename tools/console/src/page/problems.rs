@@ -8,8 +8,8 @@ use crate::link::Link;
 use crate::read::members::{ClusterState, Member, Probe, ProbeError, parse_alarm};
 use crate::text;
 
-/// Fraction of the quota at which the database size is reported.
-const QUOTA_WARNING_RATIO: f64 = 0.8;
+/// Fraction of the quota at which the database size is reported. History alone stays below this, because members compact it.
+const QUOTA_WARNING_RATIO: f64 = 0.95;
 /// Unused space that makes a defragmentation worthwhile: more than this, and more than half of the database.
 const UNUSED_BYTES: i64 = 256 << 20;
 /// Lag, in Raft entries, above which a member is reported.
@@ -292,13 +292,13 @@ mod tests {
 
     #[test]
     fn problems_are_reported_severe_first() {
-        let full = StatusResponse { db_size: 900, db_size_quota: 1000, raft_index: 9000, ..Default::default() };
+        let full = StatusResponse { db_size: 960, db_size_quota: 1000, raft_index: 9000, ..Default::default() };
         let mut gone = member(3, StatusResponse::default());
         gone.probe = Err(ProbeError::Unreachable("connection refused".to_owned()));
         let state = |status| ClusterState { members: vec![member(1, status), gone.clone()], ..ClusterState::default() };
         let expected = [
             "m3 is unreachable from this machine",
-            "The database of m1 has reached 90 % of its quota",
+            "The database of m1 has reached 96 % of its quota",
             "m1 lags by 9,000 Raft entries",
         ];
         assert_eq!(titles(&state(full.clone())), expected);

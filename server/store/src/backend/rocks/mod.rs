@@ -416,7 +416,11 @@ impl Backend for RocksBackend {
 
     fn has_space_to_flush(&self) -> bool {
         let needed = self.unflushed_bytes() + FLUSH_OVERHEAD_BYTES;
-        DiskSpace::from_path(&self.discard.dir).map_or(true, |space| space.free >= needed)
+        self.disk_space().is_none_or(|space| space.free >= needed)
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        DiskSpace::from_path(&self.discard.dir).ok()
     }
 
     fn compact(&self) -> Result<(), Error> {
