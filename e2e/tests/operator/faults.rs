@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use hyper::Method;
+use quorate_e2e::binaries::repository;
 use quorate_e2e::history::Dialer;
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use quorate_e2e::kubernetes::{Image, OperatorEnv};
@@ -76,11 +78,41 @@ pub async fn status_reports_quota_and_scheduling_errors_until_fixed(env: &mut Op
     assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
 }
 
-/// Overwrites four 1 MiB values until old revisions exceed the backend quota.
-pub async fn auto_maintenance_compacts_and_clears_nospace_alarm(env: &mut OperatorEnv) {
-    let spec = "  replicas: 1\n  etcd: {quotaBackendBytes: 16777216}\n  maintenance: {auto: All}\n  storage:";
-    let manifest = THREE.replace("  storage:", spec);
+/// With `QUORATE_E2E_REAL_QUOTA` set, the manifest keeps its quota of 512 MiB.
+pub async fn sample_takes_ten_quotas_of_overwrites_without_a_failed_write(env: &mut OperatorEnv) {
+    const WRITERS: usize = 8;
+    const VALUE_BYTES: usize = 64 << 10;
+    let sample = std::fs::read_to_string(repository().join("docs/operator/sample.yaml")).unwrap();
+    let (manifest, quota_bytes) = match std::env::var_os("QUORATE_E2E_REAL_QUOTA") {
+        Some(_) => (sample, 512 << 20),
+        None => (sample.replace("  storage:", "  etcd: {quotaBackendBytes: 16777216}\n  storage:"), 16 << 20),
+    };
     env.apply(&manifest).await.unwrap();
+    env.wait_running("sample", 3).await.unwrap();
+    // Other scenarios share the CPUs.
+    let dial = env.dial("sample").await.unwrap().with_timeout(CONVERGE_TIMEOUT);
+    let write = |writer| {
+        let dial = dial.clone();
+        async move {
+            let mut client = dial.connect(writer).await.unwrap();
+            let value: Vec<u8> = rand::random_iter().take(VALUE_BYTES).collect();
+            for _ in 0..10 * quota_bytes / VALUE_BYTES / WRITERS {
+                client.put(format!("k{writer}"), value.clone(), None).await.unwrap();
+            }
+        }
+    };
+    env.netns_runtime().unwrap().run(join_all((0..WRITERS).map(write))).await.unwrap();
+    let cluster = env.wait_running("sample", 3).await.unwrap();
+    assert!(cluster["status"]["maintenance"].is_null(), "the members need no help: {cluster}");
+}
+
+/// Overwrites four 1 MiB values until old revisions exceed the backend quota.
+pub async fn operator_compacts_etcd_and_clears_its_nospace_alarm(env: &mut OperatorEnv) {
+    let image = Image::UpstreamEtcd.aliases().remove(0);
+    let (repository, tag) = image.rsplit_once(':').unwrap();
+    let spec = json!({"replicas": 1, "image": {"repository": repository, "tag": tag, "pullPolicy": "Never"},
+        "storage": {"size": "1Gi"}, "etcd": {"quotaBackendBytes": 16 << 20}});
+    Namespace::of(env).add("EtcdCluster", "sample", spec).await;
     env.wait_running("sample", 1).await.unwrap();
     let dial = env.dial("sample").await.unwrap();
     let writes = async move {

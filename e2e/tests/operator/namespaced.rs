@@ -39,7 +39,8 @@ async fn data_survives_backup_takeover_migration_and_compaction() {
         "schedule" => backup::scheduled_backups_support_retention_pitr_and_restore,
         "takeover" => takeover::takeover_with_return_to_etcd_loses_no_acknowledged_write,
         "migration" => migrate::migration_from_etcd_under_load_loses_no_data,
-        "maintenance" => faults::auto_maintenance_compacts_and_clears_nospace_alarm,
+        "maintenance" => faults::operator_compacts_etcd_and_clears_its_nospace_alarm,
+        "history" => faults::sample_takes_ten_quotas_of_overwrites_without_a_failed_write,
     )
     .await;
 }

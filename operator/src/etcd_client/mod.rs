@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::{
     MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
     StatusRequest, StatusResponse,
 };
+use quorate_proto::insight::{UsageRequest, UsageResponse};
 use quorate_proto::policy;
 use quorate_proto::policy::change::Change;
 use quorate_proto::takeover::{self, FinalizeRequest};
@@ -31,6 +32,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for RPCs that go through Raft. It exceeds etcd's own request timeout, which is 7 s with the default election
 /// timeout.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for visiting every key in a member's index.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for RPCs that scan or rewrite the whole database. A member continues a compaction or a defragmentation after
 /// it expires. RPCs whose result is needed get `read_time` on top, which depends on the database size.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -172,9 +175,17 @@ impl Client {
         Ok(hash_at(if compacted == revision { 0 } else { revision }).await?.hash.into())
     }
 
-    /// Compacts history before `revision`, and waits for the physical compaction.
+    /// Compacts history before `revision`, and waits for the physical compaction. Succeeds if someone else has done it.
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
-        self.call(MAINTENANCE_TIMEOUT, CompactionRequest { revision, physical: true }).await.map(drop)
+        match self.call(MAINTENANCE_TIMEOUT, CompactionRequest { revision, physical: true }).await {
+            Err(error) if error.etcd_error() == Some(EtcdError::Compacted) => Ok(()),
+            response => response.map(drop),
+        }
+    }
+
+    /// Returns the size of all keys, or `None` if the member runs etcd, which lacks that service.
+    pub async fn usage(&self) -> Result<Option<UsageResponse>, Error> {
+        self.call_if_implemented(USAGE_TIMEOUT, UsageRequest { depth: 1, limit: 1, ..UsageRequest::default() }).await
     }
 
     /// Defragments this member, which may block its other requests meanwhile.
@@ -195,7 +206,7 @@ impl Client {
 
     /// Returns the member's view of a takeover, or `None` if it runs etcd, which lacks that service.
     pub async fn takeover_status(&self) -> Result<Option<takeover::StatusResponse>, Error> {
-        self.read_if_implemented(takeover::StatusRequest {}).await
+        self.call_if_implemented(RPC_TIMEOUT, takeover::StatusRequest {}).await
     }
 
     pub async fn finalize_takeover(&self, read_time: Duration) -> Result<(), Error> {
@@ -204,7 +215,7 @@ impl Client {
 
     /// Returns the quotas, user limits and leader priorities, or `None` if the member lacks that service.
     pub async fn policy(&self) -> Result<Option<policy::GetResponse>, Error> {
-        self.read_if_implemented(policy::GetRequest {}).await
+        self.call_if_implemented(RPC_TIMEOUT, policy::GetRequest {}).await
     }
 
     /// Applies all changes or none.
@@ -213,8 +224,8 @@ impl Client {
         self.propose(policy::UpdateRequest { changes }).await
     }
 
-    async fn read_if_implemented<C: Call>(&self, request: C) -> Result<Option<C::Response>, Error> {
-        match self.call(RPC_TIMEOUT, request).await {
+    async fn call_if_implemented<C: Call>(&self, timeout: Duration, request: C) -> Result<Option<C::Response>, Error> {
+        match self.call(timeout, request).await {
             Err(Error::Rpc { status, .. }) if status.code() == Code::Unimplemented => Ok(None),
             response => response.map(Some),
         }

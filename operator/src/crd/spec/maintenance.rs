@@ -39,11 +39,11 @@ pub struct Maintenance {
 pub enum Auto {
     /// Only reports a full database.
     Disabled,
-    /// Defragments one member at a time, and disarms the NOSPACE alarm once there is free space. Never compacts.
-    #[default]
+    /// The same as `All`. Stored resources have this value from an earlier default.
     Defragment,
-    /// Like `Defragment`, and also compacts all history if it fills the database. Clients then can't read or watch from
-    /// older revisions.
+    /// Defragments one member at a time. If history fills the database, also compacts its older part and disarms the
+    /// NOSPACE alarm.
+    #[default]
     All,
 }
 

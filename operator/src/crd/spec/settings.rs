@@ -13,14 +13,15 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Settings {
-    /// Backend quota in bytes. A larger database raises the NOSPACE alarm, which rejects writes. Defaults to half of
-    /// `storage.size`, capped at etcd's default of 2 GiB, so increasing a `storage.size` below 4 GiB restarts the
-    /// members. With `storage.maxSize`, the default grows with the data.
+    /// Backend quota in bytes. Live data that fills it raises the NOSPACE alarm, which rejects writes. Defaults to half
+    /// of `storage.size`, capped at etcd's default of 2 GiB, so increasing a `storage.size` below 4 GiB restarts the
+    /// members. With `storage.maxSize`, the default grows with the live data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 16777216, max = 107374182400i64))]
     pub quota_backend_bytes: Option<i64>,
 
-    /// Automatic compaction of old revisions. Off by default.
+    /// Limits the history by age or by revisions. By default, and whenever less fits, the members keep as much as the
+    /// quota and their volumes hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction: Option<AutoCompaction>,
 
@@ -61,6 +62,13 @@ pub struct Settings {
     pub extra_env: Vec<EnvVar>,
 }
 
+impl Settings {
+    /// Returns whether the retention is zero in any unit, which forbids all automatic compaction.
+    pub(crate) fn keeps_all_history(&self) -> bool {
+        self.auto_compaction.as_ref().is_some_and(|given| !given.retention.contains(|digit| matches!(digit, '1'..='9')))
+    }
+}
+
 /// CEL rule that rejects flags that the operator manages, or that would stop a member from serving or from persisting
 /// its data.
 const OWNED_FLAGS: &str = "!self.exists(a, a.matches('^--(name|data-dir|wal-dir|listen-.*|advertise-.*|initial-.*|discovery.*|force-new-cluster|cert-file|key-file|trusted-ca-file|client-.*|auto-tls|peer-.*|config-file|quota-backend-bytes|auto-compaction-.*|heartbeat-interval|election-timeout|snapshot-count|max-request-bytes|log-level|version|help|unsafe-no-fsync|proxy|gateway|v2-.*)(=|$)'))";
@@ -77,7 +85,7 @@ pub struct AutoCompaction {
     pub mode: CompactionMode,
 
     /// Amount of history to keep: for `Periodic` a duration such as `5m` or `1h`, or a number of hours; for `Revision`
-    /// a number of revisions.
+    /// a number of revisions. `0` keeps all history, until the quota stops writes.
     #[schemars(regex(pattern = r"^([0-9]+|([0-9]+(ms|s|m|h))+)$"), length(max = 16))]
     pub retention: String,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kube::ResourceExt;
 
 use crate::crd::label;
+use crate::crd::spec::settings::{AutoCompaction, Settings};
 use crate::crd::storage::{Policy, Reclaim, Storage};
 use crate::crd::v1alpha1::{Bootstrap, EtcdBackupSchedule, EtcdCluster, EtcdClusterSpec, Origin, PodTemplate};
 use crate::desired::{owned_by, quantity, volume};
@@ -56,7 +57,11 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
             service_account_name: spec.pod_template.service_account_name.clone(),
             ..PodTemplate::default()
         },
-        etcd: Default::default(),
+        // A compaction would change the hash that the drill compares.
+        etcd: Settings {
+            auto_compaction: Some(AutoCompaction { mode: Default::default(), retention: "0".to_owned() }),
+            ..Settings::default()
+        },
         tls: Default::default(),
         auth: Default::default(),
         cut_over: false,

@@ -60,6 +60,18 @@ pub struct ClusterView {
     /// Whether the operator's login has returned a JWT. `None` without a token.
     pub has_jwt: Option<bool>,
     pub is_password_wrong: bool,
+    pub live_data: LiveData,
+}
+
+/// The part of the size in use that no compaction would free.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum LiveData {
+    /// The database is far from full, or the measurement has failed.
+    #[default]
+    Unknown,
+    /// The leader runs etcd, which can't tell.
+    NotReported,
+    Bytes(i64),
 }
 
 /// An entry of the member list.
@@ -147,6 +159,11 @@ impl ClusterView {
     /// Returns the id of the leader, or 0 if the leader itself didn't respond.
     pub fn leader(&self) -> u64 {
         self.statuses.iter().find(|(id, status)| **id == status.leader).map_or(0, |(id, _)| *id)
+    }
+
+    /// Returns the largest size in use among the members.
+    pub fn in_use_bytes(&self) -> i64 {
+        self.statuses.values().map(|status| status.in_use_bytes).max().unwrap_or_default()
     }
 
     pub fn voters(&self) -> impl Iterator<Item = &MemberEntry> {

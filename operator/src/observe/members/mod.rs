@@ -1,11 +1,12 @@
 //! Reads a cluster's state through the etcd API: [`probe`] sends the RPCs, [`etcd`] has the result types, and [`auth`]
 //! reads users and roles. Without a client certificate, [`login`] gets an auth token; if that fails for lack of quorum,
 //! [`scrape`] reads the members' metrics instead. [`takeover`] tells etcd from Quorate. [`endpoints`] finds the members
-//! of a cluster that is being adopted.
+//! of a cluster that is being adopted. [`live`] tells live data from history.
 
 pub mod auth;
 mod endpoints;
 pub mod etcd;
+pub mod live;
 pub mod login;
 pub mod probe;
 mod scrape;
@@ -48,6 +49,7 @@ pub async fn observe(
             view.statuses.retain(|_, status| status.cluster_id == view.cluster_id);
             connections.clients.retain(|(id, _)| view.statuses.contains_key(id));
         }
+        view.live_data = live::measure(cluster, view, &connections).await;
         if cluster.has_remote_members() {
             let own: Vec<u64> = members.iter().filter_map(Member::id).collect();
             let remote = probe::probe_remote_members(view, &own, tls, connections.login.token()).await;

@@ -1,16 +1,15 @@
 //! Automatic defragmentation, and recovery from NOSPACE alarms. A database keeps the space of deleted data until it is
 //! defragmented, and etcd rejects writes at the backend quota. Defragmentation can block a member, so it runs on one
 //! member at a time, and the leader transfers leadership first.
-//!
-//! The operator compacts the MVCC history only if the spec allows it.
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::volume;
+use super::{history, volume};
 use crate::crd::condition::Reason;
 use crate::crd::maintenance::Auto;
 use crate::crd::status::Phase;
 use crate::desired::{flags, quantity};
+use crate::observe::members::etcd::LiveData;
 use crate::observe::{ClusterView, EndpointStatus, MemberEntry, World, pod};
 use crate::plan::membership::scale_down;
 use crate::plan::rollout::window;
@@ -47,7 +46,7 @@ pub fn routine(world: &World, view: &ClusterView) -> Option<Decision> {
     let helps = |status: &EndpointStatus| {
         status.database_bytes >= quota / 2
             && status.in_use_bytes <= status.database_bytes / 2
-            && defrag_risk(world, status).is_none()
+            && defrag_risk(world, status, status.in_use_bytes).is_none()
     };
     let (step, what) = defragment(world, view, ROUTINE_DEFRAG_INTERVAL, helps)?;
     let message = format!("all {} members serve; {what}", world.desired_replicas());
@@ -57,7 +56,9 @@ pub fn routine(world: &World, view: &ClusterView) -> Option<Decision> {
 /// Resolves the NOSPACE alarm of member `id`, or reports why the operator can't.
 pub fn handle_nospace(world: &World, view: &ClusterView, id: u64, name: &str) -> Decision {
     let summary = |what: &str| {
-        let message = format!("the database of {name} has reached its quota, and writes are refused: {what}");
+        let contents = history::describe(world, view);
+        let message =
+            format!("the database of {name} has reached its quota with {contents}, and writes are refused: {what}");
         Summary::new(Phase::Degraded, Reason::NoSpace, message)
     };
     match next_nospace_step(world, view, id) {
@@ -78,12 +79,23 @@ fn next_nospace_step(world: &World, view: &ClusterView, id: u64) -> Result<(Step
     if statuses.iter().all(|status| is_below(status.database_bytes, DISARM_PERCENT)) {
         return Ok((Step::DisarmAlarm { id }, "there is free space again, and the alarm is disarmed".to_owned()));
     }
-    let data = statuses.iter().map(|status| status.in_use_bytes).max().unwrap_or_default();
-    if !is_below(data, MAX_IN_USE_PERCENT) {
-        return compact(world, &statuses).ok_or_else(|| full_database_advice(world, data));
+    let obstacle = |data: i64| match is_below(data, MAX_IN_USE_PERCENT) {
+        true => statuses.iter().find_map(|status| defrag_risk(world, status, data)),
+        false => Some(full_database_advice(world)),
+    };
+    // A compaction waits only for the leader's rows, so the others may be larger for a moment.
+    let in_use = statuses.iter().map(|status| status.in_use_bytes);
+    if let Some(why) = obstacle(in_use.clone().min().unwrap_or_default()) {
+        match view.live_data {
+            LiveData::Bytes(live) => obstacle(live).map_or(Ok(()), Err)?,
+            LiveData::NotReported => {}
+            LiveData::Unknown => return Err("waiting for the leader to measure its live data".to_owned()),
+        }
+        let step = history::compact_older_half(world, view).ok_or(why)?;
+        return Ok((step, "the older half of its history is compacted".to_owned()));
     }
-    if let Some(why) = statuses.iter().find_map(|status| defrag_risk(world, status)) {
-        return Err(why);
+    if obstacle(in_use.max().unwrap_or_default()).is_some() {
+        return Err("waiting until all members have removed the compacted history".to_owned());
     }
     let wait = "defragmentation will free space, and starts when all pods are ready, no backup is being taken, and some minutes have passed since \
                 the last one";
@@ -91,9 +103,8 @@ fn next_nospace_step(world: &World, view: &ClusterView, id: u64) -> Result<(Step
         .ok_or_else(|| wait.to_owned())
 }
 
-/// Returns why defragmentation could crash the member.
-fn defrag_risk(world: &World, status: &EndpointStatus) -> Option<String> {
-    let data = status.in_use_bytes;
+/// Returns why defragmentation could crash the member, with `data` bytes in use.
+fn defrag_risk(world: &World, status: &EndpointStatus, data: i64) -> Option<String> {
     if data > MAX_DEFRAG_BYTES {
         let shown = quantity::format_bytes(data);
         return Some(format!(
@@ -109,7 +120,7 @@ fn defrag_risk(world: &World, status: &EndpointStatus) -> Option<String> {
     })
 }
 
-/// Returns whether the operator may defragment and compact automatically.
+/// Returns whether the operator may defragment automatically.
 ///
 /// It never does if others manage some of the members: they don't coordinate with this operator, and could block a
 /// quorum of members at once. Nor does it with in-memory storage: defragmentation copies the database, and running out
@@ -118,33 +129,21 @@ fn is_enabled(world: &World) -> bool {
     world.cluster.spec.maintenance.auto != Auto::Disabled && !world.cluster.has_remote_members() && world.has_volumes()
 }
 
-/// Compacts to the current revision, if the spec allows it and it hasn't been done yet.
-fn compact(world: &World, statuses: &[&EndpointStatus]) -> Option<(Step, String)> {
-    let revision = statuses.iter().map(|endpoint| endpoint.revision).max()?;
-    let status = world.cluster.status.as_ref().and_then(|status| status.maintenance.as_ref());
-    let is_done = status.is_some_and(|status| status.compacted_revision == Some(revision));
-    (world.cluster.spec.maintenance.auto == Auto::All && !is_done)
-        .then(|| (Step::Compact { revision }, "its old revisions are compacted".to_owned()))
-}
-
-/// Returns advice for a database that defragmentation can't shrink enough.
-fn full_database_advice(world: &World, data: i64) -> String {
+/// Returns advice for a database that the operator can't shrink enough.
+fn full_database_advice(world: &World) -> String {
     let spec = &world.cluster.spec;
     // The default quota depends on the volume size, so a pending expansion may raise it.
     if let Some(progress) = volume::progress(world).filter(|_| spec.etcd.quota_backend_bytes.is_none()) {
-        return format!("its data takes {}; {progress}", quantity::format_bytes(data));
+        return progress;
     }
-    let quota = match &spec.storage.max_size {
-        Some(_) if spec.etcd.quota_backend_bytes.is_none() => "spec.storage.maxSize",
+    let quota = match (spec.etcd.quota_backend_bytes, &spec.storage.max_size) {
+        (None, Some(_)) => "spec.storage.maxSize",
         _ => "spec.etcd.quotaBackendBytes",
     };
-    let history = if spec.maintenance.auto == Auto::All {
-        ""
-    } else {
-        ". Old revisions count too: compact them, or let the operator remove them by setting spec.maintenance.auto to \
-         All"
-    };
-    format!("its data takes {}; delete keys, or raise {quota}{history}", quantity::format_bytes(data))
+    match spec.etcd.keeps_all_history() {
+        true => format!("remove spec.etcd.autoCompaction, whose retention of 0 keeps all history, or raise {quota}"),
+        false => format!("delete keys, or raise {quota}"),
+    }
 }
 
 /// Returns the next defragmentation or leadership transfer, with a status message. `need` selects the members to
@@ -289,37 +288,63 @@ mod tests {
     }
 
     #[test]
-    fn nospace_alarm_is_resolved_by_compaction_and_defrag() {
-        let (mut sim, before) = with_nospace_alarm(2040, 2000);
-        sim.cluster.spec.maintenance.auto = Auto::All;
-        sim.history_bytes = 1500 << 20;
-        let summary = sim.reconcile(Fault::None).summary;
-        assert_eq!((summary.phase, summary.reason), (Phase::Degraded, Reason::NoSpace));
+    fn nospace_alarm_from_history_is_resolved_and_recent_history_stays() {
+        for (auto, reports_live_data) in [(Auto::default(), true), (Auto::Defragment, false)] {
+            let (mut sim, before) = with_nospace_alarm(2040, 2000);
+            (sim.cluster.spec.maintenance.auto, sim.reports_live_data) = (auto, reports_live_data);
+            sim.history_bytes = 1500 << 20;
+            let summary = sim.reconcile(Fault::None).summary;
+            assert_eq!((summary.phase, summary.reason), (Phase::Degraded, Reason::NoSpace));
+            let tells_apart = summary.message.contains("with 500.0Mi of live data and 1.5Gi of history");
+            assert_eq!(tells_apart, reports_live_data, "{}", summary.message);
+            assert_eq!(sim.converge().summary.phase, Phase::Running);
+            let steps = ["Compact", "Defragment", "Defragment", "HandOver", "Defragment", "ClearAlarm"];
+            assert_eq!(sim.step_kinds().split_off(before), steps);
+            assert!(sim.history_bytes > 700 << 20);
+        }
+    }
+
+    #[test]
+    fn history_is_compacted_until_the_copy_for_defrag_fits_the_volume() {
+        let mut sim = Sim::new(3);
+        sim.cluster.spec.storage.size = Quantity("1Gi".to_owned());
+        sim.converge();
+        fill(&mut sim, 512, 512);
+        sim.history_bytes = 500 << 20;
+        sim.alarms.insert((sim.follower(), Alarm::NoSpace));
         assert_eq!(sim.converge().summary.phase, Phase::Running);
-        let steps = ["Compact", "Defragment", "Defragment", "HandOver", "Defragment", "ClearAlarm"];
-        assert_eq!(sim.step_kinds().split_off(before), steps);
+        assert_eq!(sim.step_kinds().iter().filter(|kind| **kind == "Compact").count(), 2);
     }
 
     #[test]
     fn compaction_is_skipped_when_unneeded_or_not_allowed() {
         let (mut sim, before) = with_nospace_alarm(2040, 1500);
-        sim.cluster.spec.maintenance.auto = Auto::All;
         assert_eq!(sim.converge().summary.phase, Phase::Running);
         assert!(!sim.step_kinds().split_off(before).contains(&"Compact"));
         let (mut sim, before) = with_nospace_alarm(2040, 2000);
         sim.history_bytes = 1500 << 20;
+        sim.cluster.spec.etcd.auto_compaction = from_json(json!({"retention": "0"}));
         let message = sim.converge().summary.message;
-        assert!(message.contains("setting spec.maintenance.auto to All") && sim.steps.len() == before, "{message}");
+        assert!(message.contains("remove spec.etcd.autoCompaction"), "{message}");
+        assert!(!sim.step_kinds().split_off(before).contains(&"Compact"));
+    }
+
+    #[test]
+    fn nospace_alarm_of_etcd_is_attributed_to_live_data_once_no_history_is_left() {
+        let (mut sim, _) = with_nospace_alarm(2040, 2000);
+        sim.reports_live_data = false;
+        let message = sim.converge().summary.message;
+        assert!(message.contains("2.0Gi of live data and no history") && message.contains("delete keys"), "{message}");
     }
 
     #[test]
     fn nospace_alarm_from_live_data_requires_user_action() {
         let (mut sim, before) = with_nospace_alarm(2040, 2000);
-        sim.cluster.spec.maintenance.auto = Auto::All;
+        sim.history_bytes = 10 << 20;
         let summary = sim.converge().summary;
         assert_eq!((summary.phase, summary.reason), (Phase::Degraded, Reason::NoSpace));
-        assert!(summary.message.contains("its data takes 2.0Gi; delete keys, or raise"), "{}", summary.message);
-        assert_eq!(sim.step_kinds().split_off(before), ["Compact"]);
+        let advice = "1.9Gi of live data and 10.0Mi of history, and writes are refused: delete keys, or raise";
+        assert!(summary.message.contains(advice) && sim.steps.len() == before, "{}", summary.message);
         // Following the advice resolves the alarm.
         sim.cluster.spec.etcd.quota_backend_bytes = Some(4 << 30);
         assert_eq!(sim.converge().summary.phase, Phase::Running);

@@ -1,29 +1,26 @@
-//! Raises the backend quota as the data grows, within `storage.maxSize` or the PVCs that exist.
+//! Raises the backend quota as the live data grows, within `storage.maxSize` or the PVCs that exist.
 
-use super::volume;
+use super::{history, volume};
 use crate::crd::condition::Reason;
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired::backup::origin::BootstrapSource;
 use crate::desired::{flags, quantity, requested_storage};
+use crate::observe::members::live::NEARLY_FULL_PERCENT;
 use crate::observe::{ClusterView, Member, World, pod};
 use crate::plan::membership::replace;
 use crate::plan::step::{Decision, Step, Summary};
-
-/// The quota is raised when the data reaches this percentage of it.
-const RAISE_THRESHOLD_PERCENT: i64 = 75;
 
 /// Returns the larger quota that the data needs, in bytes, if one is allowed.
 pub fn next_quota(world: &World, view: &ClusterView) -> Option<i64> {
     let limit = max_quota(world)?;
     let current = flags::quota_bytes(&world.cluster, volume::min_size_bytes(world));
-    let data = view.statuses.values().map(|status| status.in_use_bytes).max()?;
-    grown_quota(world, current, data, limit)
+    grown_quota(world, current, history::needed_bytes(world, view)?, limit)
 }
 
 /// Doubles the quota until `data` bytes fit, up to `limit`. Returns `None` if it stays.
 fn grown_quota(world: &World, current: i64, data: i64, limit: i64) -> Option<i64> {
-    let has_space = |quota: &i64| data.saturating_mul(100) < quota.saturating_mul(RAISE_THRESHOLD_PERCENT);
+    let has_space = |quota: &i64| data.saturating_mul(100) < quota.saturating_mul(NEARLY_FULL_PERCENT);
     let doubled = std::iter::successors(Some(current.max(1)), |quota| quota.checked_mul(2));
     let next = doubled.take_while(|quota| *quota < limit).find(has_space).unwrap_or(limit);
     let may_grow = world.cluster.spec.etcd.quota_backend_bytes.is_none() && world.has_volumes();
@@ -90,7 +87,7 @@ pub fn raise(world: &World, view: &ClusterView) -> Option<Decision> {
     let (needed, capacity) = (next_quota(world, view)?, volume::min_size_bytes(world)?);
     let bytes = needed.min(capacity as i64 / 2);
     let message = format!(
-        "the data takes most of the database's quota, which grows to {}; the members restart with it, one by one",
+        "live data takes most of the database's quota, which grows to {}; the members restart with it, one by one",
         quantity::from_bytes(bytes as f64).0
     );
     let summary = Summary::new(Phase::Changing, Reason::RollingOut, message);
@@ -105,6 +102,7 @@ mod tests {
     use super::*;
     use crate::crd::storage::Policy;
     use crate::observe::EtcdState;
+    use crate::observe::members::etcd::LiveData;
     use crate::plan::fixture::guards::*;
     use crate::plan::membership::pods;
     use crate::plan::next;
@@ -114,6 +112,7 @@ mod tests {
         let filled = With(|world| {
             world.cluster.spec.storage.max_size = from_json(json!("12Gi"));
             status_mut(world, 0).in_use_bytes = 4 << 30;
+            view_mut(world).live_data = LiveData::Bytes(4 << 30);
         });
         let explicit = With(|world| world.cluster.spec.etcd.quota_backend_bytes = Some(2 << 30));
         let small = With(|world| {

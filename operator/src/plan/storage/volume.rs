@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::{offline_expansion, quota};
+use super::{history, offline_expansion, quota};
 use crate::crd::condition::Reason;
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
@@ -28,6 +28,9 @@ const EXPANSION_COOLDOWN: SignedDuration = SignedDuration::from_mins(10);
 
 /// Expands the next PVC while its member keeps running. The storage class must allow expansion.
 pub fn expand(world: &World, view: &ClusterView) -> Option<Decision> {
+    if let Some(compaction) = history::compact_before_growth(world, view) {
+        return Some(compaction);
+    }
     let (step, message) = next_expansion(world, quota::next_quota(world, view))?;
     Some(Summary::new(Phase::Changing, Reason::GrowingVolumes, message).with_step(step))
 }
@@ -114,7 +117,7 @@ fn desired_size(world: &World, quota: Option<i64>) -> Quantity {
 }
 
 /// Returns whether a member's disk is full although the last expansion has had time to take effect.
-fn is_full(world: &World) -> bool {
+pub(super) fn is_full(world: &World) -> bool {
     let has_alarm = match &world.etcd {
         EtcdState::Available(view) => view.alarms().iter().any(|(alarm, _)| *alarm == Alarm::DiskFull),
         EtcdState::NoMembers | EtcdState::Unavailable(_) => false,
