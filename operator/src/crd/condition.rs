@@ -4,10 +4,13 @@
 pub const AVAILABLE: &str = "Available";
 /// The operator is changing the cluster to match its spec.
 pub const PROGRESSING: &str = "Progressing";
-/// Fewer members are ready than desired, an alarm is active, or members' PVCs were deleted.
+/// Fewer members are ready than desired, an alarm is active, members' PVCs were deleted, or the quorum depends on one
+/// node of several.
 pub const DEGRADED: &str = "Degraded";
-/// The cluster keeps its quorum if one more member fails.
+/// The cluster keeps its quorum if one more member fails, or one node of several.
 pub const QUORUM_HEALTHY: &str = "QuorumHealthy";
+/// No member is known to have corrupt or incomplete data.
+pub const DATA_INTACT: &str = "DataIntact";
 /// All certificates exist and are valid, or TLS is off.
 pub const TLS_READY: &str = "TLSReady";
 /// Users, roles and passwords are as declared, and authentication is on or off as declared.
@@ -57,6 +60,7 @@ pub enum Reason {
     NotRoot,
     NoSpareMember,
     SingleMember,
+    QuorumOnOneNode,
     UnknownMember,
     Deleting,
     InvalidSpec,
@@ -98,6 +102,7 @@ impl Reason {
             Self::NotRoot => "NotRoot",
             Self::NoSpareMember => "NoSpareMember",
             Self::SingleMember => "SingleMember",
+            Self::QuorumOnOneNode => "QuorumOnOneNode",
             Self::UnknownMember => "UnknownMember",
             Self::Deleting => "Deleting",
             Self::InvalidSpec => "InvalidSpec",

@@ -172,6 +172,34 @@ pub struct RecoveryStatus {
     pub is_done: bool,
 }
 
+/// Something that happened to a member. It stays in the status after the member has recovered or left.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Incident {
+    /// Name of the member.
+    pub member: String,
+
+    /// Time at which it happened, or at which the operator noticed it.
+    pub time: Time,
+
+    /// What happened.
+    pub message: String,
+}
+
+/// How the members are spread over nodes.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlacementStatus {
+    /// Number of members when each last had a node to itself. Up to this many `replicas`, a member waits for a free
+    /// node instead of sharing one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub distinct_nodes: Option<i32>,
+
+    /// Time at which a member last couldn't be moved to another node. The next attempt follows an hour later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_failed: Option<Time>,
+}
+
 /// A reconcile step in progress.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -19,7 +19,8 @@ use crate::crd::services::{Disruption, Monitoring, Services};
 use crate::crd::settings::Settings;
 use crate::crd::spec::takeover::Takeover;
 use crate::crd::status::{
-    CertificateStatus, MemberStatus, MigrationStatus, Phase, RecoveryStatus, RestoredStatus, Step,
+    CertificateStatus, Incident, MemberStatus, MigrationStatus, Phase, PlacementStatus, RecoveryStatus, RestoredStatus,
+    Step,
 };
 use crate::crd::storage::Storage;
 use crate::crd::tls::Tls;
@@ -348,6 +349,22 @@ pub struct EtcdClusterStatus {
     /// The last disaster recovery after quorum loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
+
+    /// The last member that had corrupt or incomplete data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_corruption: Option<Incident>,
+
+    /// The last member that was replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_replacement: Option<Incident>,
+
+    /// The last member that was killed for lack of memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_oom_kill: Option<Incident>,
+
+    /// How the members are spread over nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<PlacementStatus>,
 
     /// Origin of the cluster's data, if it was restored or migrated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
