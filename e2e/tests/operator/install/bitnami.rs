@@ -215,7 +215,7 @@ async fn subchart_takes_over_bitnami_volume_scales_and_survives_volume_loss() {
     let parent = parent_chart(&values);
     let upgrade = async |replicas: usize| {
         let overrides = format!("--set={QUORATE_IMAGE},etcd.image.pullPolicy=Never,etcd.replicaCount={replicas}");
-        kubernetes.helm(&["upgrade", "app", parent.path().to_str().unwrap(), &overrides]).await.unwrap()
+        kubernetes.helm(&["upgrade", "--install", "app", parent.path().to_str().unwrap(), &overrides]).await.unwrap()
     };
     assert_contains(&upgrade(1).await.stderr, &["app-etcd still runs etcd"]);
     kubectl("scale statefulset/app-etcd --replicas=0").await;
@@ -234,6 +234,12 @@ async fn subchart_takes_over_bitnami_volume_scales_and_survives_volume_loss() {
 
     upgrade(1).await.success().unwrap();
     members_with_old_key(&kubernetes, 1).await;
+
+    // A new release finds only the volumes of the removed members.
+    kubernetes.helm(&["uninstall", "app"]).await.unwrap().success().unwrap();
+    kubectl("delete pvc/data-app-etcd-0").await;
+    upgrade(3).await.success().unwrap();
+    wait_for_log(&kubernetes, "app-etcd-0", "has the data of a removed member").await;
 }
 
 #[tokio::test]

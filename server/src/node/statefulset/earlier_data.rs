@@ -15,6 +15,8 @@ use super::kubernetes::{Error, Kubernetes, Object};
 
 /// Annotation of the ConfigMap: the ID of the cluster that the release has run.
 const CLUSTER_ID: &str = "quorate.io/cluster-id";
+/// Annotation of the ConfigMap: the ordinal of an empty pod that has moved the data of a removed member aside.
+const REMOVED_MEMBER: &str = "quorate.io/removed-member";
 /// Annotations of the ConfigMap: which store the Job has listed, and how many backups it has found.
 const LISTED_STORE: &str = "quorate.io/store";
 const BACKUP_COUNT: &str = "quorate.io/backups";
@@ -71,18 +73,26 @@ impl Pod {
         Ok(find(name).await?.map(|_| format!("the PVC {name} may have backups. Restore one")))
     }
 
-    /// Records that the release has a cluster. Never returns, unless there is no ConfigMap.
+    /// Records that the release has a cluster. Never returns.
     pub(super) async fn record_cluster(&self, cluster_id: u64) {
+        loop {
+            self.record(CLUSTER_ID, format!("{cluster_id:x}")).await;
+            tokio::time::sleep(RECORD_INTERVAL).await;
+        }
+    }
+
+    /// Records that there has been a cluster, although this pod will look empty to pod 0.
+    pub(super) async fn record_removed_member(&self) {
+        self.record(REMOVED_MEMBER, self.ordinal.to_string()).await;
+    }
+
+    /// Annotates the ConfigMap, if there is one. Retries until that succeeds.
+    async fn record(&self, annotation: &str, value: String) {
         let Some(config_map) = &self.config_map else { return };
         let mut backoff = RETRY_BACKOFF;
-        loop {
-            match annotate(&self.kubernetes, config_map, json!({CLUSTER_ID: format!("{cluster_id:x}")})).await {
-                Ok(()) => tokio::time::sleep(RECORD_INTERVAL).await,
-                Err(error) => {
-                    tracing::warn!(error = error_chain(&error), "cannot record the cluster's ID; retrying");
-                    backoff.wait().await;
-                }
-            }
+        while let Err(error) = annotate(&self.kubernetes, config_map, json!({annotation: value})).await {
+            tracing::warn!(annotation, error = error_chain(&error), "cannot annotate the ConfigMap; retrying");
+            backoff.wait().await;
         }
     }
 }
@@ -99,6 +109,11 @@ async fn annotate(kubernetes: &Kubernetes, config_map: &str, annotations: Value)
 fn evidence_in_record(record: &Object) -> Option<String> {
     if let Some(id) = record.annotation(CLUSTER_ID) {
         return Some(format!("this release has run the cluster {id}. Bring back its volumes, or restore a backup"));
+    }
+    if let Some(ordinal) = record.annotation(REMOVED_MEMBER) {
+        return Some(format!(
+            "pod {ordinal} has the data of a removed member. Bring back the other volumes, or restore a backup"
+        ));
     }
     let store = record.data.get(STORE)?;
     match record.annotation(BACKUP_COUNT).filter(|_| record.annotation(LISTED_STORE) == Some(store)) {
@@ -121,6 +136,7 @@ mod tests {
     fn release_that_has_run_a_cluster_is_not_new() {
         assert!(!has_evidence(json!({}), json!({})));
         assert!(has_evidence(json!({CLUSTER_ID: "1"}), json!({})));
+        assert!(has_evidence(json!({REMOVED_MEMBER: "1"}), json!({})));
         assert!(has_evidence(json!({CLUSTER_ID: "1", LISTED_STORE: "a", BACKUP_COUNT: "0"}), json!({STORE: "a"})));
     }
 

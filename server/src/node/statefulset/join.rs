@@ -34,6 +34,9 @@ impl Pod {
         sockets: &Sockets,
     ) -> BootstrapInfo {
         let Recovery { config, dial, host, .. } = *recovery;
+        if removed_data(config).exists() {
+            sockets.serve_during(config, host.metrics, Waiting::Join, self.record_removed_member()).await;
+        }
         let process_id = ProcessId::new(self.empty_identity(self.ordinal));
         let identified = async {
             let warnings = Warnings::default();
