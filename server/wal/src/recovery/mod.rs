@@ -13,6 +13,7 @@
 //! an overwritten committed entry, and a commit index beyond the last entry.
 
 pub(crate) mod replay;
+mod resync;
 pub(crate) mod rewrite;
 pub(crate) mod salvage;
 mod scan;

@@ -4,8 +4,9 @@
 //! renamed into place when complete. The old segments are then moved to [`QUARANTINE_DIR`]. Until that is done, the WAL
 //! fails to open, and a retry gives the same result.
 
-use std::io::BufReader;
+use std::io::{self, BufReader, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_format::position::Position;
@@ -13,11 +14,12 @@ use quorate_format::wal::{Decoder, Encoder, Record, SegmentName, Snapshot};
 use quorate_machine::mark;
 
 use super::replay::reset_conf_state;
-use crate::disk::Disk;
+use super::resync;
+use crate::disk::{Disk, File};
 use crate::entry::{Entry, EntryKind, HardState, Metadata};
 use crate::error::Error;
 use crate::options::Options;
-use crate::read::{FileReader, READ_BYTES};
+use crate::read::READ_BYTES;
 use crate::writer::create;
 use crate::writer::segment::{self, TempSegment};
 use crate::writer::synced::WalOffset;
@@ -25,7 +27,7 @@ use crate::writer::synced::WalOffset;
 /// Subdirectory to which salvage moves the original segments.
 pub(crate) const QUARANTINE_DIR: &str = "damaged";
 
-type SegmentDecoder = Decoder<BufReader<FileReader>>;
+type SegmentDecoder = Decoder<BufReader<LenientReader>>;
 
 /// Summary of the entries that a salvage would recover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,7 +63,7 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
         path = %dir.display(),
         store_ends_at = %start,
         log_ends_at = %last,
-        "rebuilt the WAL from its readable entries; later writes are lost. The old segments are in the directory \
+        "rebuilt the WAL from its readable entries; any later writes are lost. The old segments are in the directory \
          \"damaged\""
     );
     Ok(true)
@@ -85,7 +87,7 @@ pub(crate) fn preview(
 pub(crate) fn owner(dir: &Path, options: &Options) -> Option<Metadata> {
     let disk = &*options.disk;
     names(disk, dir).ok()?.iter().find_map(|name| {
-        let mut segment = open(disk, &dir.join(name.to_string())).ok()?;
+        let mut segment = SegmentFile::open(disk, &dir.join(name.to_string())).ok()?.decoder();
         match (segment.next(), segment.next()) {
             (Ok(_), Ok(Some(Record::Metadata { node_id, cluster_id }))) => Some(Metadata { node_id, cluster_id }),
             _ => None,
@@ -101,11 +103,57 @@ fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     Ok(names)
 }
 
-fn open(disk: &dyn Disk, path: &Path) -> Result<SegmentDecoder, Error> {
-    let file = disk.open(path).map_err(Error::io("open", path))?;
-    let size = file.size().map_err(Error::io("read", path))?;
-    let reader = BufReader::with_capacity(READ_BYTES, FileReader::new(file, 0));
-    Ok(Decoder::new(reader, size, None, false))
+struct SegmentFile {
+    file: Arc<dyn File>,
+    size: u64,
+}
+
+impl SegmentFile {
+    fn open(disk: &dyn Disk, path: &Path) -> Result<Self, Error> {
+        let file = disk.open(path).map_err(Error::io("open", path))?;
+        Ok(Self { size: file.size().map_err(Error::io("read", path))?, file })
+    }
+
+    fn decoder(&self) -> SegmentDecoder {
+        Decoder::new(self.reader(0), self.size, None, false)
+    }
+
+    /// `crc` is the rolling CRC before the frame at `offset`.
+    fn decoder_at(&self, offset: u64, crc: u32) -> SegmentDecoder {
+        Decoder::resume(self.reader(offset), self.size, offset, crc)
+    }
+
+    /// Returns a decoder for the records behind the place at which `stopped` has ended, if there are any.
+    fn decoder_after(&self, stopped: &SegmentDecoder) -> Option<SegmentDecoder> {
+        let frame = resync::next_frame(&*self.file, stopped.offset(), self.size)?;
+        let guess = match frame.start == stopped.offset() {
+            // Only the frame's CRC may be damaged.
+            true => (frame.end, frame.compute_crc(&*self.file, stopped.crc())),
+            // Only a sync marker may be missing, which doesn't change the rolling CRC.
+            false => (frame.start, stopped.crc()),
+        };
+        let is_right = matches!(self.decoder_at(guess.0, guess.1).next(), Ok(Some(_)));
+        let (offset, crc) = if is_right { guess } else { (frame.end, frame.crc) };
+        Some(self.decoder_at(offset, crc))
+    }
+
+    fn reader(&self, offset: u64) -> BufReader<LenientReader> {
+        BufReader::with_capacity(READ_BYTES, LenientReader { file: self.file.clone(), offset })
+    }
+}
+
+/// Reads zeros in place of bad sectors, so that they damage only their own records.
+struct LenientReader {
+    file: Arc<dyn File>,
+    offset: u64,
+}
+
+impl Read for LenientReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        resync::read_or_zero(&*self.file, buffer, self.offset);
+        self.offset += buffer.len() as u64;
+        Ok(buffer.len())
+    }
 }
 
 /// Moves the segments of the corrupt WAL to [`QUARANTINE_DIR`], newest first. If a crash interrupts this, the remaining
@@ -167,7 +215,7 @@ impl SalvagedEntries {
         let mut salvaged = Self::new(start);
         for name in names {
             let path = dir.join(name.to_string());
-            salvaged.read(open(disk, &path)?, &path, owner)?;
+            salvaged.read_segment(&SegmentFile::open(disk, &path)?, &path, owner)?;
         }
         Ok(salvaged)
     }
@@ -176,17 +224,32 @@ impl SalvagedEntries {
         self.entries.last().map_or(self.start, |entry| entry.position)
     }
 
-    /// Reads a segment up to its end or its first corrupt record.
-    fn read(&mut self, mut segment: SegmentDecoder, path: &Path, owner: Metadata) -> Result<(), Error> {
+    /// Reads a segment, and continues behind damage that precedes the first entry which the store lacks.
+    fn read_segment(&mut self, segment: &SegmentFile, path: &Path, owner: Metadata) -> Result<(), Error> {
+        let (mut decoder, mut has_skipped) = (segment.decoder(), false);
+        // A client's value may look like records. So the reading goes on after any that were found behind damage: the
+        // real ones that follow replace them.
+        while self.read(&mut decoder, path, owner)?
+            && (self.entries.is_empty() || has_skipped)
+            && let Some(next) = segment.decoder_after(&decoder)
+        {
+            (self.is_contiguous, self.term_at_start, self.prev_crc) = (false, None, Some(next.crc()));
+            (decoder, has_skipped) = (next, true);
+        }
+        Ok(())
+    }
+
+    /// Reads up to the segment's end or the next corrupt record. Returns false if it belongs to another member.
+    fn read(&mut self, segment: &mut SegmentDecoder, path: &Path, owner: Metadata) -> Result<bool, Error> {
         loop {
             let record = match segment.next() {
                 Ok(Some(record)) => record,
-                Ok(None) => return Ok(()),
+                Ok(None) => return Ok(true),
                 Err(corruption) => {
                     mark!("wal: salvage stops at a corrupt record");
                     tracing::warn!(path = %path.display(), error = &corruption as &dyn std::error::Error, "the WAL is corrupt");
                     self.prev_crc = None;
-                    return Ok(());
+                    return Ok(true);
                 }
             };
             match record {
@@ -197,7 +260,7 @@ impl SalvagedEntries {
                 Record::Metadata { node_id, cluster_id } if (Metadata { node_id, cluster_id }) != owner => {
                     tracing::warn!(path = %path.display(), "the segment belongs to another member");
                     self.prev_crc = None;
-                    return Ok(());
+                    return Ok(false);
                 }
                 Record::Entry(entry) => self.push(Entry::from_record(entry)),
                 Record::State(state) => self.state = Some(state),

@@ -293,7 +293,10 @@ fn salvage_recovers_entries_before_corruption_and_backs_up_segments() {
             }
             let last = salvaged(&disk, Position::default(), &entries);
             assert!(last >= longest, "{last:?} entries before byte {at} of {}, {longest:?} before", path.display());
-            longest = last;
+            // Damage before the first entry loses none.
+            if last < Some(9) {
+                longest = last;
+            }
             if last.is_some() {
                 assert!(disk.content(&copy).unwrap() == corrupt, "the copy of {} differs", path.display());
                 quarantined += 1;
@@ -323,6 +326,67 @@ fn salvage_skips_corrupt_segment_that_is_already_applied() {
         let mut corrupt = bytes.clone();
         corrupt[byte] ^= 0x55;
         assert_eq!(salvaged(&with_file(&disk, &path, corrupt), at(1, 8), &entries), Some(9), "byte {byte}");
+    }
+}
+
+/// Returns a WAL of one segment whose entries 1 to 20 are in batches of five. Entry 10 has `tenth` as its data.
+fn single_segment_wal(tenth: Bytes) -> (MemoryDisk, Vec<Entry>) {
+    let mut log = TestWal::new(4 * SEGMENT_BYTES, 0);
+    let mut entries: Vec<Entry> = (1..=20).map(|index| entry(1, index, &format!("value {index:060}"))).collect();
+    entries[9].data = tenth;
+    for batch in entries.chunks(5) {
+        log.append(batch).unwrap();
+        log.writer.step();
+    }
+    (log.disk.crash(|| true), entries)
+}
+
+fn offset_of(bytes: &[u8], data: &[u8]) -> usize {
+    bytes.windows(data.len()).position(|window| window == data).unwrap()
+}
+
+#[test]
+fn salvage_keeps_entries_behind_damage_that_store_has_applied() {
+    let (disk, entries) = single_segment_wal("tenth".into());
+    let (path, bytes) = files(&disk).remove(0);
+    let applied_end = offset_of(&bytes, b"tenth") + 5;
+    for byte in 0..applied_end + SYNC_MARKER_BYTES {
+        let (mut changed, mut zeroed) = (bytes.clone(), bytes.clone());
+        changed[byte] ^= 0x55;
+        zeroed[byte.saturating_sub(700)..byte.min(applied_end)].fill(0);
+        for corrupt in [changed, zeroed] {
+            assert_eq!(salvaged(&with_file(&disk, &path, corrupt), at(1, 10), &entries), Some(20), "byte {byte}");
+        }
+    }
+}
+
+#[test]
+fn salvage_ends_at_damaged_entry_that_store_lacks() {
+    let (disk, entries) = single_segment_wal("tenth".into());
+    let (path, mut bytes) = files(&disk).remove(0);
+    for (damaged, last) in [(3, 20), (17, 16), (8, 7)] {
+        let offset = offset_of(&bytes, &entries[damaged - 1].data);
+        bytes[offset] ^= 1;
+        // No sync marker separates entry 3 from the first one that the store lacks.
+        assert_eq!(salvaged(&with_file(&disk, &path, bytes.clone()), at(1, 3), &entries), Some(last));
+    }
+}
+
+#[test]
+fn salvage_ignores_records_inside_value_of_damaged_entry() {
+    use quorate_format::wal::{self as format, Encoder, Record};
+    for padding in 0..8 {
+        let (mut encoder, mut value) = (Encoder::new(0), [b"tenth".to_vec(), vec![1; padding]].concat());
+        encoder.append(&Record::Crc(0), &mut value);
+        for index in 11..30 {
+            let forged = format::Entry { entry_type: EntryKind::Normal, term: 1, index, data: "forged".into() };
+            encoder.append_entry(&forged, &mut value);
+        }
+        let (disk, entries) = single_segment_wal(value.into());
+        let (path, mut bytes) = files(&disk).remove(0);
+        let offset = offset_of(&bytes, b"tenth");
+        bytes[offset - 100..offset].fill(0);
+        assert_eq!(salvaged(&with_file(&disk, &path, bytes), at(1, 10), &entries), Some(20), "{padding}");
     }
 }
 
