@@ -5,6 +5,7 @@
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -109,7 +110,7 @@ impl DiskMonitor {
 
     /// Creates the reserve. Returns false if there is no space for it.
     fn create_reserve(&self, bytes: u64) -> io::Result<bool> {
-        let file = std::fs::File::create(&self.reserve)?;
+        let file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&self.reserve)?;
         let reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             // Some file systems don't support `fallocate`.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => file.set_len(bytes),

@@ -3,6 +3,10 @@
 // After an atomic flush, RocksDB syncs the directory of the new SST files while it holds the DB mutex. Readers need that mutex to take a
 // snapshot, so a slow disk would block them. The sync must only precede the MANIFEST record that names the files, and RocksDB writes the
 // MANIFEST without the mutex. So the sync moves there. docs/adr/0003-rocksdb-rows-by-revision.md has the safety argument.
+//
+// It also makes new files and directories private. RocksDB would leave that to the umask.
+
+#include <sys/stat.h>
 
 #include <memory>
 #include <string>
@@ -81,16 +85,40 @@ class DeferringFileSystem : public FileSystemWrapper {
   IOStatus NewWritableFile(const std::string& path, const FileOptions& options, std::unique_ptr<FSWritableFile>* file,
                            IODebugContext* debug) override {
     IOStatus status = target()->NewWritableFile(path, options, file, debug);
+    if (status.ok()) MakePrivate(path, 0600);
     return status.ok() ? WrapManifest(path, options, file, debug) : status;
   }
 
   IOStatus ReopenWritableFile(const std::string& path, const FileOptions& options, std::unique_ptr<FSWritableFile>* file,
                               IODebugContext* debug) override {
     IOStatus status = target()->ReopenWritableFile(path, options, file, debug);
+    if (status.ok()) MakePrivate(path, 0600);
     return status.ok() ? WrapManifest(path, options, file, debug) : status;
   }
 
+  IOStatus NewLogger(const std::string& path, const IOOptions& options, std::shared_ptr<Logger>* logger, IODebugContext* debug) override {
+    IOStatus status = target()->NewLogger(path, options, logger, debug);
+    if (status.ok()) MakePrivate(path, 0600);
+    return status;
+  }
+
+  IOStatus CreateDir(const std::string& path, const IOOptions& options, IODebugContext* debug) override {
+    IOStatus status = target()->CreateDir(path, options, debug);
+    if (status.ok()) MakePrivate(path, 0700);
+    return status;
+  }
+
+  IOStatus CreateDirIfMissing(const std::string& path, const IOOptions& options, IODebugContext* debug) override {
+    return CreateDir(path, options, debug).ok() ? IOStatus::OK() : target()->CreateDirIfMissing(path, options, debug);
+  }
+
  private:
+  // Ignores a failure, because some file systems have no modes. Keeps the setgid bit, which a volume with an fsGroup relies on.
+  static void MakePrivate(const std::string& path, mode_t mode) {
+    struct stat found;
+    if (stat(path.c_str(), &found) == 0) chmod(path.c_str(), mode | (found.st_mode & S_ISGID));
+  }
+
   IOStatus WrapManifest(const std::string& path, const FileOptions& options, std::unique_ptr<FSWritableFile>* file,
                         IODebugContext* debug) {
     size_t name = path.rfind('/') + 1;

@@ -1,5 +1,5 @@
-//! RocksDB with the file system of `file_system.cc`, which keeps directory syncs from blocking readers. `build.rs`
-//! compiles both.
+//! RocksDB with the file system of `file_system.cc`, which keeps directory syncs from blocking readers, and makes
+//! new files private. `build.rs` compiles both.
 //!
 //! This crate is internal to Quorate's binaries.
 

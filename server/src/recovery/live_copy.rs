@@ -35,7 +35,7 @@ impl RunningMarker {
     /// Only logs a failure, because a member must also run on a full disk.
     pub fn create(data_dir: &DataDir) -> Self {
         let path = data_dir.member().join(RUNNING_FILE);
-        if let Err(error) = fs::write(&path, "").and_then(|()| fs::write(&path, file_id(&path)?)) {
+        if let Err(error) = data_dir.disk().write(&path, b"").and_then(|_| fs::write(&path, file_id(&path)?)) {
             tracing::warn!(path = %path.display(), %error, "cannot mark the member as running");
         }
         Self(path)

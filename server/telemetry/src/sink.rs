@@ -4,6 +4,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -88,6 +89,8 @@ fn write_with_timeout(output: &mut (impl Write + AsFd), stalled: &AtomicBool, te
     output.flush()
 }
 
+const FILE_MODE: u32 = 0o600;
+
 /// Log file with size-based rotation.
 pub(crate) struct RotatedFile {
     path: PathBuf,
@@ -97,8 +100,9 @@ pub(crate) struct RotatedFile {
 }
 
 impl RotatedFile {
+    /// A new file is private, because log lines name keys and users.
     fn open(path: &Path, rotation: Option<LogRotation>) -> io::Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        let file = OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path: path.to_owned(), file, bytes, rotation })
     }
@@ -120,7 +124,10 @@ impl RotatedFile {
     /// Renames `name.log` to `name-<time>.log`, opens a new file, and deletes old files that exceed the limits.
     fn rotate(&mut self, rotation: LogRotation) -> io::Result<()> {
         let rotated = rotation::rename(&self.path, rotation)?;
+        let permissions = self.file.metadata()?.permissions();
         *self = Self::open(&self.path, Some(rotation))?;
+        // An administrator may have opened the log to a collector. Some file systems have no modes.
+        let _ = self.file.set_permissions(permissions);
         if rotation.compresses && rotated.exists() {
             // Runs in the background, so that log lines don't wait.
             std::thread::Builder::new().name("log-compression".to_owned()).spawn(move || compress(&rotated))?;
@@ -138,7 +145,9 @@ fn compress(path: &Path) {
     };
     let part = with_suffix(".part");
     let written = || -> io::Result<()> {
-        let mut file = GzEncoder::new(File::create(&part)?, Compression::default());
+        let mode = path.metadata()?.permissions().mode();
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&part)?;
+        let mut file = GzEncoder::new(file, Compression::default());
         io::copy(&mut File::open(path)?, &mut file)?;
         file.finish()?.sync_all()?;
         std::fs::rename(&part, with_suffix(GZIP_SUFFIX))?;

@@ -6,6 +6,7 @@ mod large_reads;
 mod many_requests;
 pub(crate) mod memory;
 mod memory_budget;
+mod modes;
 mod runtime_io;
 pub(crate) mod systemd;
 pub(crate) mod traces;

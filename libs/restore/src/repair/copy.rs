@@ -81,7 +81,7 @@ impl<'a> MemberCopy<'a> {
         }
     }
 
-    /// Applies the original's owners and permissions, and renames the copy into place.
+    /// Applies the original's owners, and renames the copy into place.
     pub fn publish(self) -> Result<(), Error> {
         for Entry { from: _, to, metadata } in self.original.entries.iter().rev() {
             let path = self.member.join(to);
@@ -130,12 +130,14 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Copies owner and mode from the original, because repairs often run as root while the server doesn't.
+/// Copies the owner from the original, because repairs often run as root while the server doesn't.
 fn copy_ownership(path: &Path, original: &Metadata) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-    let owner_bits = if original.is_dir() { 0o700 } else { 0o600 };
     let owned = chown(path, Some(original.uid()), Some(original.gid()));
-    for changed in [owned, fs::set_permissions(path, Permissions::from_mode(original.mode() | owner_bits))] {
+    // If the copy keeps another owner, the server can reach it only as the original allowed, such as by an fsGroup.
+    let kept_bits = if owned.is_ok() { 0o2000 } else { 0o2070 };
+    let mode = original.mode() & kept_bits | if original.is_dir() { 0o700 } else { 0o600 };
+    for changed in [owned, fs::set_permissions(path, Permissions::from_mode(mode))] {
         match changed {
             // Only root can change a file's owner, and not all file systems support owners.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {}

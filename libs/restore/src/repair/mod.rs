@@ -67,12 +67,12 @@ mod tests {
     fn copy_skips_temporary_files_and_is_owner_writable() {
         let (_root, data, new) = member();
         write(&data, &["member/reserve", "member/outgoing-1/1.sst", "member/wal/0.tmp", "member/wal/synced.tmp"]);
-        fs::set_permissions(data.join(SST_FILE), fs::Permissions::from_mode(0o440)).unwrap();
+        fs::set_permissions(data.join(SST_FILE), fs::Permissions::from_mode(0o444)).unwrap();
         copy(&data, None, &new).unwrap();
         assert_eq!(names(&new), ["member"]);
         assert_eq!(names(&new.join("member")), ["begun", "store", "wal"]);
         assert_eq!(names(&new.join("member/wal")), [SEGMENT, "synced.tmp"]);
-        assert_eq!(new.join(SST_FILE).metadata().unwrap().mode() & 0o777, 0o640);
+        assert_eq!(new.join(SST_FILE).metadata().unwrap().mode() & 0o777, 0o600);
     }
 
     #[test]

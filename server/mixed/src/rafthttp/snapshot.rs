@@ -95,7 +95,7 @@ async fn import(sender: &Sender, message: &Message, mut reader: frame::Reader) -
     let (local, version) = (sender.peer.local.clone(), sender.server.version);
     let parent = local.options.snapshot_dir.clone();
     let dir = run_blocking(move |_| TransferDir::create(&parent)).await?;
-    let mut file = File::create_new(dir.database()).await?;
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(dir.database()).await?;
     loop {
         let chunk = reader.up_to(CHUNK_BYTES).await?;
         file.write_all(&chunk).await?;

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::Path;
 
 use super::{Backend, RocksBackend};
@@ -48,7 +48,7 @@ fn longest_complete_prefix(
     scratch: &Path,
     options: &Options,
 ) -> io::Result<Option<(usize, u64)>> {
-    fs::create_dir(scratch)?;
+    fs::DirBuilder::new().mode(0o700).create(scratch)?;
     for file in fs::read_dir(rows.canonicalize()?)? {
         let file = file?;
         if file.path().extension().is_some_and(|extension| extension == "sst") {

@@ -76,7 +76,7 @@ pub(super) fn family_settings(
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_format_version(6);
-    let mut settings = rocksdb::Options::default().get_options_from_string(UNCACHE)?;
+    let mut settings = quorate_rocksdb::options()?.get_options_from_string(UNCACHE)?;
     settings.set_block_based_table_factory(&table);
     settings.set_compression_type(DBCompressionType::None);
     settings.set_bottommost_compression_type(DBCompressionType::Lz4);
