@@ -9,7 +9,23 @@ pub fn log(arguments: impl IntoIterator<Item = OsString>) {
     tracing::info!(args = ?redacted(arguments), "Running: ");
 }
 
-pub fn redacted(arguments: impl IntoIterator<Item = OsString>) -> Vec<String> {
+/// Also hides user names and key prefixes, because the debug endpoints need no login.
+pub fn public(arguments: impl IntoIterator<Item = OsString>) -> Vec<String> {
+    let names_tenants = |flag: &str| ["user", "prefix", "allowed-cn"].iter().any(|part| flag.contains(part));
+    let mut is_hidden = false;
+    let hide = |argument: String| match argument.split_once('=') {
+        _ if std::mem::take(&mut is_hidden) => secret::HIDDEN.to_owned(),
+        Some((flag, _)) if names_tenants(flag) => format!("{flag}={}", secret::HIDDEN),
+        Some(_) => argument,
+        None => {
+            is_hidden = argument.starts_with('-') && names_tenants(&argument);
+            argument
+        }
+    };
+    redacted(arguments).into_iter().map(hide).collect()
+}
+
+fn redacted(arguments: impl IntoIterator<Item = OsString>) -> Vec<String> {
     secret::arguments(arguments.into_iter().map(|argument| argument.to_string_lossy().into_owned()))
 }
 
@@ -38,6 +54,16 @@ mod tests {
                 r#""-discovery-password","***","--discovery-passwords=***","#,
                 r#""--discovery-proxy=http://***@proxy:3128","--debug"]}"#
             )]
+        );
+    }
+
+    #[test]
+    fn public_arguments_name_no_user_or_prefix() {
+        let arguments =
+            ["/opt/user/etcd", "--name=a", "--audit-log-users", "ann", "--audit-log-prefixes=/a/", "-debug"];
+        assert_eq!(
+            public(arguments.map(OsString::from)).join(" "),
+            "/opt/user/etcd --name=a --audit-log-users *** --audit-log-prefixes=*** -debug"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Client certificate authentication with a common name (CN) that is empty or names an unknown user.
+//! Client certificate authentication with an empty common name (CN), as in a proxy's certificate.
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::certs::CertSpec;
@@ -36,23 +36,21 @@ async fn run_commands(flavour: Flavour) -> Vec<String> {
         root.run(arguments).await.unwrap().success().unwrap();
     }
     let mut responses = Vec::new();
-    for name in ["", "outsider"] {
-        let certificate = secured.ca.sign("caller", &CertSpec::local(name)).unwrap();
-        let caller = secured.ctl(Flavour::Upstream, Some(&certificate)).unwrap();
-        for arguments in COMMANDS {
-            let output = caller.run(arguments).await.unwrap();
-            // Skip etcdctl's JSON log lines, which contain timestamps.
-            let error = output.stderr.lines().rfind(|line| !line.starts_with('{')).unwrap_or_default();
-            let response = if output.code == 0 { "ok" } else { error };
-            responses.push(format!("{name:?} {}: {response}", arguments.join(" ")));
-        }
+    let certificate = secured.ca.sign("caller", &CertSpec::local("")).unwrap();
+    let caller = secured.ctl(Flavour::Upstream, Some(&certificate)).unwrap();
+    for arguments in COMMANDS {
+        let output = caller.run(arguments).await.unwrap();
+        // Skip etcdctl's JSON log lines, which contain timestamps.
+        let error = output.stderr.lines().rfind(|line| !line.starts_with('{')).unwrap_or_default();
+        let response = if output.code == 0 { "ok" } else { error };
+        responses.push(format!("{}: {response}", arguments.join(" ")));
     }
     responses
 }
 
 #[tokio::test]
-async fn client_cert_with_empty_or_unknown_cn_is_authorized_like_etcd() {
+async fn client_cert_without_cn_is_authorized_like_etcd() {
     let expected = run_commands(Flavour::Upstream).await;
-    assert!(expected.iter().filter(|line| !line.ends_with("ok")).count() > COMMANDS.len(), "{expected:#?}");
+    assert!(expected.iter().filter(|line| !line.ends_with("ok")).count() > COMMANDS.len() / 2, "{expected:#?}");
     assert_eq!(run_commands(Flavour::under_test()).await, expected);
 }

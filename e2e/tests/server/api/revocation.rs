@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Permission, WatchResponse, WatchStream};
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::certs::CertSpec;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::tls_cluster::TlsCluster;
@@ -148,5 +149,78 @@ async fn jwt_administers_until_its_password_changes() {
                 output.stderr
             );
         }
+    }
+}
+
+/// Covers every service. Lease 4d has no keys, so it needs no permission for any.
+const COMMANDS: [&str; 25] = [
+    "get a",
+    "put a 1",
+    "del a",
+    "compact 1",
+    "lease grant 100",
+    "lease keep-alive --once 4d",
+    "lease timetolive 4d",
+    "lease list",
+    "lease revoke 4d",
+    "lock a",
+    "elect a value",
+    "member list",
+    "member remove 1",
+    "endpoint status",
+    "endpoint hashkv",
+    "alarm list",
+    "defrag",
+    "user get deleted",
+    "role get deleted",
+    "quota list",
+    "leader-priority list",
+    "takeover status",
+    "audit",
+    "du a",
+    "top",
+];
+
+#[tokio::test]
+async fn deleted_user_can_do_no_more_than_anonymous_client() {
+    let mut secured = TlsCluster::prepare(Flavour::Quorate, 1, &["--bcrypt-cost=4"]).unwrap();
+    secured.start().await.unwrap();
+    let certificate = secured.ca.sign("deleted", &CertSpec::local("deleted")).unwrap();
+    let (simple, jwt) =
+        (Cluster::builder(Flavour::Quorate, 1).flag("--bcrypt-cost=4").start().await.unwrap(), start_with_jwt().await);
+    let tls = ConnectOptions::new().with_tls(client_options(&secured));
+    for (cluster, options) in [(&secured.cluster, Some(tls)), (&simple, None), (&jwt, None)] {
+        let url = cluster.members()[0].client_url();
+        let mut admin = Client::connect([&url], options.clone()).await.unwrap();
+        admin.lease_grant(1000, Some(etcd_client::LeaseGrantOptions::new().with_id(0x4d))).await.unwrap();
+        enable_auth(&mut admin, &["deleted"]).await;
+        let (ctl, mut user) = if options.is_some() {
+            let read = |path| std::fs::read(path).unwrap();
+            let identity = etcd_client::Identity::from_pem(read(&certificate.cert), read(&certificate.key));
+            let options = ConnectOptions::new().with_tls(client_options(&secured).identity(identity));
+            let user = Client::connect([&url], Some(options)).await.unwrap();
+            (secured.ctl(Flavour::Quorate, Some(&certificate)).unwrap(), user)
+        } else {
+            let login = AuthenticateRequest { name: "deleted".into(), password: "secret".into() };
+            let token = AuthClient::connect(url.clone()).await.unwrap().authenticate(login).await.unwrap();
+            let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+            (ctl.argument(format!("--auth-jwt-token={}", token.into_inner().token)), log_in(&url, "deleted").await)
+        };
+        ctl.run(&["member", "list"]).await.unwrap().success().unwrap();
+        let (mut keeper, mut renewals) = user.lease_keep_alive(0x4d).await.unwrap();
+        let mut watch = open_watch(&mut user, "a", None).await;
+
+        let as_root = options.unwrap_or_default().with_user("root", "secret");
+        Client::connect([&url], Some(as_root)).await.unwrap().user_delete("deleted").await.unwrap();
+        assert_cancelled(&mut watch, "permission denied").await;
+        keeper.keep_alive().await.unwrap();
+        renewals.message().await.unwrap_err();
+        let refusals = ["permission denied", "user name not found", "invalid auth token", "auth store is old"];
+        let check = async |line: &str| {
+            let output = ctl.run(&line.split(' ').collect::<Vec<_>>()).await.unwrap();
+            let is_refused = output.code != 0 && refusals.iter().any(|refusal| output.stderr.contains(refusal));
+            assert!(is_refused, "{line} at {url}: {}", output.stderr);
+        };
+        futures::future::join_all(COMMANDS.map(check)).await;
     }
 }

@@ -173,7 +173,7 @@ async fn lists_survive_unrelated_change_of_roles() {
     request.metadata_mut().insert("token", token.parse().unwrap());
     let chunks = connect(member).await.range_stream(request).await.unwrap().into_inner();
     let lists = join_all((0..14).map(|_| post(member, "range", &header, ALL_AS_JSON))).await;
-    wait_for_metric(member, r#"quorate_memory_waiting_by_client{client="root"}"#, |waiting| waiting > 0).await;
+    wait_for_metric(member, r#"quorate_memory_waiting_by_client{client="127.0.0.1"}"#, |waiting| waiting > 0).await;
     let options = member.connect_options().with_user("root", "p");
     etcd_client::Client::connect([member.endpoint()], Some(options))
         .await

@@ -56,8 +56,12 @@ async fn quota_stops_only_its_prefix_and_changes_while_a_member_is_down() {
     }
     ctl.fails("put /a/2 x", r#"Cause: the quota for "/a/" has max-keys 1"#).await;
     let (_, metrics) = cluster.members()[follower].get("/metrics").await.unwrap();
+    assert!(!metrics.contains("/a/"), "anybody can read the metrics");
     for (name, value) in [("rule_refusals_total", 2), ("quota_usage", 1), ("quota_maximum", 1)] {
-        assert!(metrics.contains(&format!(r#"quorate_{name}{{subject="/a/",maximum="max-keys"}} {value}"#)), "{name}");
+        assert!(
+            metrics.contains(&format!(r#"quorate_{name}{{subject="quota-1",maximum="max-keys"}} {value}"#)),
+            "{name}"
+        );
     }
     ctl.ok("put /b/1 x").await;
     assert_eq!(ctl.ok("alarm list").await, "");

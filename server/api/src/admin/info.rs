@@ -63,7 +63,7 @@ pub(super) async fn vars<P: Probe>(method: Method, Extension(admin): Extension<A
     if let Some(refusal) = require_get(&method) {
         return refusal;
     }
-    let mut vars = vec![("cmdline", serde_json::Value::from(command_line::redacted(std::env::args_os())))];
+    let mut vars = vec![("cmdline", serde_json::Value::from(command_line::public(std::env::args_os())))];
     vars.extend(admin.probe.vars());
     vars.sort_by_key(|(name, _)| *name);
     let lines: Vec<String> = vars.into_iter().map(|(name, value)| format!("\"{name}\": {value}")).collect();

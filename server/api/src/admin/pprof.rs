@@ -76,7 +76,7 @@ async fn index() -> Html<String> {
 }
 
 async fn cmdline() -> Response {
-    plain(command_line::redacted(std::env::args_os()).join("\0"))
+    plain(command_line::public(std::env::args_os()).join("\0"))
 }
 
 async fn cpu(uri: Uri) -> Response {

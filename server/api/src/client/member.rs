@@ -320,7 +320,10 @@ impl Member {
         request: Box<pb::InternalRaftRequest>,
     ) -> Result<apply::Response, consensus::Error> {
         let needs_check = !self.0.raft.capabilities().checks_at_apply
-            || request.header.is_some() && self.0.store.auth().needs_check_before_proposal();
+            || request
+                .header
+                .as_ref()
+                .is_some_and(|header| self.0.store.auth().needs_check_before_proposal(&header.username));
         let exempt = exemption::applies(self, credentials, &request).then(|| request.clone());
         let outcome = if needs_check {
             Box::pin(guard::propose(self, credentials, request)).await
@@ -333,7 +336,7 @@ impl Member {
             {
                 return outcome;
             }
-            self.0.hook.count(refusal);
+            self.count_refusal(refusal);
         }
         outcome
     }

@@ -3,6 +3,7 @@
 use quorate_telemetry::metrics::{Metrics, set_counter};
 
 use super::member::Member;
+use super::policy::label;
 
 /// Bounds the number of series.
 const MAX_REPORTED_MAXIMA: usize = 100;
@@ -22,6 +23,9 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         metrics.server.is_leader.set(i64::from(status.leader == local_id));
         metrics.server.is_learner.set(i64::from(status.is_learner));
         metrics.server.waiting_voters.set(saturating_i64(member.raft().engine().pending_voters().len() as u64));
+        let last_entry = member.raft().last_entry();
+        metrics.server.last_entry_term.set(saturating_i64(last_entry.term));
+        metrics.server.last_entry_index.set(saturating_i64(last_entry.index));
         set_counter(&metrics.server.leader_changes, member.raft().leader_changes());
         metrics.server.proposals_committed.set(saturating_i64(member.raft().engine().committed()));
         metrics.server.proposals_applied.set(saturating_i64(member.raft().applied()));
@@ -52,7 +56,11 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
             .server
             .set_alarms(store.alarms().into_iter().map(|alarm| (alarm.member_id, alarm.alarm().as_str_name())));
         if let Some(quotas) = store.try_fullest_quotas(MAX_REPORTED_MAXIMA) {
-            metrics.tenants.set_quotas(quotas);
+            let labels = label::of_quotas(&store.policy(), quotas.iter().map(|(prefix, ..)| &prefix[..]));
+            let labelled = labels.into_iter().zip(quotas);
+            metrics
+                .tenants
+                .set_quotas(labelled.filter_map(|(label, (_, name, used, max))| Some((label?, name, used, max))));
         }
         let watch = store.watch().counters();
         metrics.mvcc.watchers.set(watch.watchers());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_activity::{Access, Call, KeyRange, Kind};
 use quorate_config::Config;
+use quorate_store::apply::Rules;
 use quorate_store::auth;
 use quorate_store::watch::Range;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,7 @@ struct ReadAuthorizer(Member);
 impl ReadAuthorizer {
     /// Returns the end of the range for which a watcher needs permission.
     fn checked_end<'a>(&self, range_end: &'a [u8]) -> &'a [u8] {
-        if matches!(range_end, [0]) && !self.0.rules().authorizes_open_watches() { &[] } else { range_end }
+        if matches!(range_end, [0]) && self.0.skips_key_check(Rules::authorizes_open_watches) { &[] } else { range_end }
     }
 }
 
@@ -61,9 +62,9 @@ impl Authorizer for ReadAuthorizer {
 
     fn version(&self) -> u64 {
         let registry = self.0.store().auth();
-        // Neither enabling authentication nor finalizing a takeover increases the auth revision.
+        // Neither enabling authentication nor the last etcd member's departure increases the auth revision.
         if registry.enabled() {
-            2 * registry.revision() + u64::from(self.0.rules().authorizes_open_watches())
+            2 * registry.revision() + u64::from(!self.0.skips_key_check(Rules::authorizes_open_watches))
         } else {
             0
         }

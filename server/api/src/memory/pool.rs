@@ -95,16 +95,14 @@ impl Pool {
         self.0.lock().usage
     }
 
-    /// Adds the waiting requests of each user, or of each address for anonymous clients.
+    /// Adds the waiting requests of each address. The metrics are public, so they name no user.
     pub fn count_waiting(&self, clients: &mut BTreeMap<String, usize>) {
-        for (id, user) in &self.0.lock().users {
-            let waiting: usize = user.connections.values().map(|connection| connection.waiting.len()).sum();
-            let name = match id {
-                _ if waiting == 0 => continue,
-                UserId::Named(name) => name.to_string(),
-                UserId::Anonymous(address) => address.map_or("unix".to_owned(), |address| address.to_string()),
-            };
-            *clients.entry(name).or_default() += waiting;
+        let state = self.0.lock();
+        for (address, connection) in state.users.values().flat_map(|user| &user.connections) {
+            if !connection.waiting.is_empty() {
+                let name = address.map_or("unix".to_owned(), |address| address.ip().to_string());
+                *clients.entry(name).or_default() += connection.waiting.len();
+            }
         }
     }
 

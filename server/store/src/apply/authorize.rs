@@ -39,10 +39,10 @@ pub(super) fn authorize(
         return caller.check_read(auth_store, &request.key, &request.range_end);
     }
     if request.lease_grant.is_some() {
-        return caller.check_authenticated(auth_store);
+        return caller.check_credentials(auth_store);
     }
     if let Some(request) = &request.lease_revoke {
-        caller.check_authenticated(auth_store)?;
+        caller.check_credentials(auth_store)?;
         return caller.check_write_all(auth_store, state.leases.keys(request.id));
     }
     if request.compaction.is_some() || changes_auth(request) {

@@ -153,7 +153,11 @@ impl Store {
 
 fn check_natively(state: &State, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
     check_alarms(|alarm| state.alarms.has(alarm), Rules::Native, request)?;
-    Ok(authorize(state, &state.auth, caller, request)?)
+    authorize(state, &state.auth, caller, request)?;
+    if request.lease_grant.is_some() || request.lease_revoke.is_some() {
+        caller.check_authenticated(&state.auth)?;
+    }
+    Ok(())
 }
 
 fn check(state: &State, rules: Rules, caller: &Caller, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {

@@ -22,9 +22,15 @@ impl Caller {
         Self { name: username, revision: auth_revision }
     }
 
-    /// Checks that the request has credentials. As in etcd, the name in a client certificate doesn't have to match an
-    /// existing user.
+    /// Checks that the caller is an existing user. A certificate or an external JWT outlives the user that it names.
     pub fn check_authenticated(&self, auth_store: &AuthStore) -> Result<(), AuthError> {
+        self.check_credentials(auth_store)?;
+        if auth_store.lacks_user(&self.name) { Err(AuthError::PermissionDenied) } else { Ok(()) }
+    }
+
+    /// Checks that the request has credentials, even of a missing user. Entries are applied by this rule, because an
+    /// entry must have the same outcome in every release.
+    pub(crate) fn check_credentials(&self, auth_store: &AuthStore) -> Result<(), AuthError> {
         if auth_store.enabled() && self.revision == 0 { Err(AuthError::UserEmpty) } else { Ok(()) }
     }
 

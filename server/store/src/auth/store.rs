@@ -89,10 +89,16 @@ impl AuthStore {
         Cow::Owned(Self { enabled: self.enabled, revision: self.revision, permissions, ..Self::default() })
     }
 
-    /// Returns true if apply would accept writes that some role doesn't permit. This can't become true in a native
-    /// cluster, so a lagging member may rely on it.
-    pub fn needs_check_before_proposal(&self) -> bool {
-        self.enabled && !self.invalid_roles.is_empty()
+    /// Returns true if apply would accept requests of `user` that it must not make: writes that some role doesn't
+    /// permit, or the lease requests of a deleted user. The former can't become true in a native cluster, so a lagging
+    /// member may rely on it.
+    pub fn needs_check_before_proposal(&self, user: &str) -> bool {
+        self.enabled && !self.invalid_roles.is_empty() || self.lacks_user(user)
+    }
+
+    /// The empty name, as in a proxy's certificate without a CN, is nobody who could have been deleted.
+    pub(super) fn lacks_user(&self, name: &str) -> bool {
+        self.enabled && !name.is_empty() && !self.users.contains_key(name)
     }
 
     /// Rebuilds the per-user permission cache. Must be called after every change of users or roles.

@@ -97,6 +97,8 @@ pub(super) fn server(b: &mut Builder) -> Server {
         is_learner: b.gauge("etcd_server_is_learner", "1 when the member is a learner"),
         waiting_voters: b
             .gauge("quorate_server_waiting_voters", "Members added as voters that are still waiting for promotion"),
+        last_entry_term: b.gauge("quorate_server_last_entry_term", "Term of the last entry in the Raft log"),
+        last_entry_index: b.gauge("quorate_server_last_entry_index", "Index of the last entry in the Raft log"),
         leader_changes: b.counter("etcd_server_leader_changes_seen_total", "Leader changes seen"),
         proposals_committed: b.gauge("etcd_server_proposals_committed_total", "Index of the last committed proposal"),
         proposals_applied: b.gauge("etcd_server_proposals_applied_total", "Index of the last applied proposal"),

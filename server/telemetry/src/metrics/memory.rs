@@ -31,7 +31,7 @@ impl Memory {
             used_bytes: b.gauges("quorate_memory_used_bytes", "Used or reserved memory, by part"),
             waiting: b.gauges("quorate_memory_waiting", "Requests and watch streams that wait for memory, by part"),
             waiting_by_client: b
-                .gauges("quorate_memory_waiting_by_client", "Requests that wait for memory, by user or address"),
+                .gauges("quorate_memory_waiting_by_client", "Requests that wait for memory, by client address"),
         }
     }
 

@@ -64,6 +64,8 @@ pub struct Server {
     pub is_leader: Gauge,
     pub is_learner: Gauge,
     pub waiting_voters: Gauge,
+    pub last_entry_term: Gauge,
+    pub last_entry_index: Gauge,
     pub leader_changes: Counter,
     /// The commit index. A gauge despite its name, as in etcd.
     pub proposals_committed: Gauge,

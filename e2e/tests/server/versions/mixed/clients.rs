@@ -146,6 +146,7 @@ async fn permissions_follow(release: &'static str) {
         assert_eq!(has_legacy_errors(&mixed, at).await, [release == "3.5"; 2]);
     }
     let (for_root, for_ann) = (status(&mixed, "root").await, status(&mixed, "ann").await);
+    let (_, metrics) = mixed.member(QUORATE).get("/metrics").await.unwrap();
     assert_eq!(for_root["inventory"]["agreeing_members"], json!(["m1"]), "{for_root}");
     assert_eq!(for_ann["inventory"]["not_compared"], json!(["users, roles and leases: that needs the role root"]));
 
@@ -154,9 +155,14 @@ async fn permissions_follow(release: &'static str) {
     mixed.cluster.transfer_leadership(QUORATE).await.unwrap();
     mixed.remove(ETCD).await;
     mixed.wait_for_stage(Stage::Ready).await;
-    mixed.etcdctl(QUORATE, "takeover finalize").await.success().unwrap();
-    mixed.wait_for_stage(Stage::Native).await;
     retry("authentication", async || mixed.etcdctl(QUORATE, "auth enable").await.success()).await;
+    let ready = verdicts_of_all(&mixed, QUORATE).await;
+    mixed.etcdctl(QUORATE, "--user=root:secret takeover finalize").await.success().unwrap();
+    retry("the finalization", async || {
+        let (_, metrics) = mixed.member(QUORATE).get("/metrics").await.unwrap();
+        if metrics.contains(r#"quorate_takeover_stage{stage="ready"} 1"#) { Err("the stage is ready") } else { Ok(()) }
+    })
+    .await;
     let native = verdicts_of_all(&mixed, QUORATE).await;
     assert_eq!(has_legacy_errors(&mixed, QUORATE).await, [false; 2]);
     assert!(!native[&("", "MemberList")] && !native[&("ann", "Compact")] && !native[&("ann", "Txn with nested put")]);
@@ -165,6 +171,9 @@ async fn permissions_follow(release: &'static str) {
     for (key, &is_permitted) in &quorate {
         // For Status and AuthStatus, some releases are stricter than 3.7.
         assert_eq!(is_permitted, etcd[key] || key.1.ends_with("Status") && native[key], "{key:?}");
+        // Without an etcd member, nothing gives access to keys without the permission.
+        let uses_keys = ["Txn", "Watch", "LeaseTimeToLive with keys"].iter().any(|name| key.1.starts_with(name));
+        assert_eq!(ready[key], if uses_keys { native[key] } else { is_permitted }, "{key:?}");
         if is_permitted && !native[key] {
             expected.insert((if key.0 == "expired" { "" } else { key.0 }, key.1.split(' ').next().unwrap()));
         }
@@ -176,7 +185,6 @@ async fn permissions_follow(release: &'static str) {
     assert!(rows.iter().all(|row| row["address"] != ""));
     assert!(sums.iter().all(|row| row["address"] == "" && row["user"] == ""));
     let total: u64 = sums.iter().map(|row| row["count"].as_u64().unwrap()).sum();
-    let (_, metrics) = mixed.member(QUORATE).get("/metrics").await.unwrap();
     assert!(metrics.contains(&format!("quorate_takeover_tolerated_requests_total {total}\n")));
 }
 

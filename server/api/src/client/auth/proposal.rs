@@ -51,6 +51,8 @@ pub async fn authorize(
 fn deciding_releases(member: &Member, request: &pb::InternalRaftRequest) -> Vec<Rules> {
     let mut releases = match member.rules() {
         Rules::Native => return Vec::new(),
+        // As in `Member::skips_key_check`.
+        _ if request.txn.is_some() && !member.has_connected_etcd() => return Vec::new(),
         rules => vec![rules],
     };
     // Each member checks a transaction when it applies it. If only the newer ones refused it, they would diverge.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use quorate_activity::Client;
-use quorate_proto::takeover::ToleratedRequests;
+use quorate_proto::takeover::{Server, ToleratedRequests};
 use quorate_store::apply::Rules;
 use quorate_store::auth::{AuthError, AuthStore, Caller};
 use tonic::{Code, Status};
@@ -21,6 +21,17 @@ impl Member {
     /// Returns whose permission checks apply to clients.
     pub(crate) fn rules(&self) -> Rules {
         self.raft().capabilities().etcd_version.map_or(Rules::Native, Rules::from)
+    }
+
+    /// Returns whether a request may read or write keys without a check that only some etcd releases have. Refusing it
+    /// protects nothing while an etcd member would serve it. After that, it does.
+    pub(crate) fn skips_key_check(&self, has_check: fn(Rules) -> bool) -> bool {
+        !has_check(self.rules()) && self.has_connected_etcd()
+    }
+
+    pub(super) fn has_connected_etcd(&self) -> bool {
+        let members = self.raft().engine().takeover_status(self.raft()).members;
+        members.iter().any(|member| member.server() == Server::Etcd)
     }
 
     /// Returns the refusal if the rules have the check that caused it. Otherwise, counts the request.

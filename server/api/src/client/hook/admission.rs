@@ -40,7 +40,7 @@ pub async fn admit(
         Ok(permit) => Ok(permit),
         Err(exceeded) => {
             let refusal = exceeded.refusal(client.name());
-            member.hook().count(&refusal);
+            member.count_refusal(&refusal);
             member.hook().metrics.rate_limited.inc();
             Err(delayed(status::with_rule(exceeded.status(cost), &refusal)).await)
         }

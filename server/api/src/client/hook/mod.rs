@@ -56,13 +56,17 @@ impl Hook {
         Self { audit, metrics, ..Self::default() }
     }
 
-    pub fn count(&self, refusal: &Refusal) {
-        self.metrics.count_refusal(&refusal.subject, refusal.maximum.name());
-    }
-
     /// Returns false for the puts and reads that nobody looks at. They skip most of the hook's work.
     fn records(&self, kind: Kind) -> bool {
         !matches!(kind, Kind::Read | Kind::Write | Kind::Status) || self.audit.has_log() || self.top.is_measuring()
+    }
+}
+
+impl Member {
+    pub(crate) fn count_refusal(&self, refusal: &Refusal) {
+        if let Some(label) = super::policy::label::of_refusal(&self.store().policy(), refusal) {
+            self.hook().metrics.count_refusal(&label, refusal.maximum.name());
+        }
     }
 }
 

@@ -66,7 +66,7 @@ fn decide(
         "only root has room, until other clients disconnect".to_owned()
     } else {
         let Err(refusal) = by_limit(connection, &member.user_limits(name)) else { return Ok(()) };
-        member.hook().count(&refusal);
+        member.count_refusal(&refusal);
         refusal.to_string()
     };
     connection.drain_if_unused();
@@ -78,7 +78,7 @@ pub fn admit_watcher(member: &Member, client: &Client, remote: &Remote) -> Resul
     let Some(name) = client.user.as_ref().or(client.certificate.as_ref()) else { return Ok(None) };
     admit_connection(member, name, remote)?;
     member.hook().open.admit_watcher(name, &member.user_limits(name)).map(Some).map_err(|refusal| {
-        member.hook().count(&refusal);
+        member.count_refusal(&refusal);
         Status::resource_exhausted(format!("etcdserver: too many watchers: {refusal}"))
     })
 }

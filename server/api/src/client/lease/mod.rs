@@ -205,6 +205,9 @@ impl Lease for Service {
         };
         let (lease, permit) = match self.member.read_authorized(&credentials, read).await {
             Ok((lease, permit)) => (lease, Some(permit)),
+            Err(refusal) if request.keys && !self.member.skips_key_check(Rules::authorizes_lease_keys) => {
+                return Err(refusal);
+            }
             Err(refusal) => {
                 let has_check = if request.keys { Rules::authorizes_lease_keys } else { Rules::authorizes_all_rpcs };
                 self.member.tolerate(&credentials, "LeaseTimeToLive", has_check, refusal)?;

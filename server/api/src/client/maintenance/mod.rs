@@ -102,7 +102,8 @@ impl Service {
     }
 }
 
-/// Returns the errors for `endpoint status`: no leader, pending promotion to voter, a full disk, and alarms.
+/// Returns the errors for `endpoint status`: no leader, pending promotion to voter, a full disk, a corrupt store, and
+/// alarms.
 fn status_errors(member: &Member, leader: u64) -> Vec<String> {
     let mut errors = Vec::new();
     if leader == 0 {
@@ -112,6 +113,10 @@ fn status_errors(member: &Member, leader: u64) -> Vec<String> {
     errors.extend(pending_promotion_error(own_id, &member.raft().engine().pending_voters()));
     if member.raft().has_full_disk() {
         errors.push(format!("memberID:{own_id} no space left on the disk"));
+    }
+    if member.store().corruption().reason().is_some() {
+        // The operator matches these words.
+        errors.push(format!("memberID:{own_id} has a corrupt store"));
     }
     for alarm in member.store().alarms() {
         let kind = pb::AlarmType::try_from(alarm.alarm).unwrap_or(pb::AlarmType::None);

@@ -1,9 +1,10 @@
 //! The Policy service, which lists and changes prefix quotas, user limits and leader priorities.
 //!
 //! [`tenants`] serves the same quotas and limits with all their maxima. [`update`] proposes for both. [`exemption`]
-//! lets some writes past the quotas.
+//! lets some writes past the quotas. [`label`] names rules in the metrics.
 
 pub(super) mod exemption;
+pub(super) mod label;
 mod tenants;
 mod update;
 
