@@ -17,6 +17,9 @@ use crate::dir::sync;
 use crate::leftovers::{self, WAL_MARKER, WAL_STAGING_DIR, exists, segment_in};
 use crate::{Cluster, Error, Leftovers, TargetDirs, etcd_wal, store};
 
+/// Makes the server ignore `--force-new-cluster` until it has started without the flag.
+const FORCED_MARKER: &str = "forced";
+
 /// Format of a data directory.
 #[derive(Clone, Copy, Debug)]
 pub enum Format {
@@ -86,6 +89,9 @@ impl<'a> Staging<'a> {
     ) -> Result<RestoreStats, Error> {
         if cluster.members.len() > 1 {
             Origin::of(snapshot)?.write(&self.member).map_err(Error::Publish)?;
+            // A `--force-new-cluster` that is left in the settings would remove the other restored members.
+            let forced = quorate_format::file::private::create(&self.member.join(FORCED_MARKER));
+            forced.and_then(|file| file.sync_all()).map_err(Error::Publish)?;
         }
         match self.format {
             Format::Etcd => database::write(snapshot, &self.snap.join("db"), Some(cluster), contents, progress),

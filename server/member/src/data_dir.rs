@@ -28,7 +28,7 @@ pub const FORMER_PREFIX: &str = "former-";
 pub const RUNNING_FILE: &str = "running";
 const ETCD_DATABASE: &str = "snap/db";
 const STORE_DIR: &str = "store";
-/// Marks a member that was removed from the cluster.
+/// Marks a member that was removed from the cluster. If it may have writes that the cluster lacks, the file says why.
 const REMOVED_FILE: &str = "removed";
 /// Marks a member that has created its WAL. Contains the cluster ID and the member ID.
 const IDENTITY_FILE: &str = "begun";
@@ -40,11 +40,12 @@ const LOSS_FILE: &str = "lost";
 const SUCCESSOR_FILE: &str = "successor";
 /// Contains a [`TakeoverState`] as JSON.
 pub const TAKEOVER_FILE: &str = "takeover";
-/// Describes `snap/db` for release 90d04af5, which keeps this file during an import.
+/// Describes `snap/db` during an import by release 90d04af5.
 const IMPORT_FILE: &str = "importing";
-/// Marks that `--force-new-cluster` has taken effect, and has been set on every start since.
+/// Marks that `--force-new-cluster` is used up, until a start without the flag.
 const FORCED_FILE: &str = "forced";
-/// Marks that `--force-new-cluster` has taken effect at some point. Never deleted.
+/// Marks that `--force-new-cluster` has taken effect at some point. Never deleted. Has a line for each member that it
+/// has removed: the ID, and the position at which this member's Raft log ended then.
 const EVER_FORCED_FILE: &str = "ever-forced";
 /// Written by an administrator. Contains a new password for root.
 const PASSWORD_RESET_FILE: &str = "reset-root-password";
@@ -195,7 +196,6 @@ impl DataDir {
             PEERS_FILE,
             SUCCESSOR_FILE,
             IMPORT_FILE,
-            FORCED_FILE,
             EVER_FORCED_FILE,
             RUNNING_FILE,
             TAKEOVER_FILE,
@@ -269,6 +269,16 @@ impl DataDir {
         self.write(REMOVED_FILE, b"")
     }
 
+    /// Records that the removed member may have writes that the cluster lacks.
+    pub fn mark_removed_with_writes(&self, reason: &str) -> Result<(), Error> {
+        self.write(REMOVED_FILE, reason.as_bytes())
+    }
+
+    /// Returns the reason that [`DataDir::mark_removed_with_writes`] has recorded.
+    pub fn removed_with_writes(&self) -> Result<Option<String>, Error> {
+        Ok(self.read_string(REMOVED_FILE)?.filter(|reason| !reason.is_empty()))
+    }
+
     pub fn is_removed(&self) -> bool {
         self.has(REMOVED_FILE)
     }
@@ -323,18 +333,29 @@ impl DataDir {
         Some(self.read_string(PEERS_FILE).ok()??.lines().map(str::to_owned).collect())
     }
 
-    /// Records that `--force-new-cluster` has taken effect. Clears the old cluster's markers (data loss, removal,
-    /// peers), so that the next start doesn't act on them.
-    pub fn mark_forced(&self) -> Result<(), Error> {
-        self.write(EVER_FORCED_FILE, b"")?;
+    /// Records that `--force-new-cluster` has removed the members `removed` when the Raft log ended at `last`. Clears
+    /// the old cluster's markers (data loss, removal, peers), so that the next start doesn't act on them.
+    pub fn mark_forced(&self, removed: impl IntoIterator<Item = u64>, last: Position) -> Result<(), Error> {
+        let lines: String = removed.into_iter().map(|id| format!("{id:x} {last}\n")).collect();
+        self.write(EVER_FORCED_FILE, (self.forced_removals() + &lines).as_bytes())?;
         for name in [LOSS_FILE, REMOVED_FILE, SUCCESSOR_FILE] {
             self.remove_marker(name)?;
         }
         self.record_peers(&[]);
+        self.use_up_force_flag()
+    }
+
+    /// Returns the lines of [`EVER_FORCED_FILE`], or none if it is unreadable.
+    pub fn forced_removals(&self) -> String {
+        self.read_string(EVER_FORCED_FILE).ok().flatten().unwrap_or_default()
+    }
+
+    /// Makes later starts ignore `--force-new-cluster`, until [`DataDir::clear_forced`].
+    pub fn use_up_force_flag(&self) -> Result<(), Error> {
         self.write(FORCED_FILE, b"")
     }
 
-    /// Returns whether `--force-new-cluster` has taken effect, and has been set on every start since.
+    /// Returns whether `--force-new-cluster` is used up.
     pub fn was_forced(&self) -> bool {
         self.has(FORCED_FILE)
     }
@@ -394,10 +415,6 @@ impl DataDir {
 
     pub fn clear_snapshot_origin(&self) -> Result<(), Error> {
         if self.has(origin::FILE) { self.remove_marker(origin::FILE) } else { Ok(()) }
-    }
-
-    pub fn write_import_record(&self, content: &str) -> Result<(), Error> {
-        self.write(IMPORT_FILE, content.as_bytes())
     }
 
     pub fn import_record(&self) -> Option<String> {
@@ -479,6 +496,11 @@ pub fn database_to_import(data_dir: &Path) -> Option<PathBuf> {
     let member = data_dir.join(MEMBER);
     Some(member.join(ETCD_DATABASE))
         .filter(|database| marker::is_database(database) && !member.join(STORE_DIR).exists())
+}
+
+/// Returns the marker file that uses up `--force-new-cluster` in the directory `member`.
+pub fn forced_marker(member: &Path) -> PathBuf {
+    member.join(FORCED_FILE)
 }
 
 /// Deletes the old data of replaced members in the data directory `root`. Returns whether there was any.
@@ -589,7 +611,7 @@ mod tests {
         let opened = DataDir::open(dir.path()).unwrap();
         opened.mark_removed().unwrap();
         assert!(opened.is_removed());
-        opened.mark_forced().unwrap();
+        opened.mark_forced([], Position::default()).unwrap();
         opened.clear_forced().unwrap();
         assert!(!opened.is_removed());
     }

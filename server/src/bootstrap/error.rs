@@ -30,6 +30,12 @@ pub enum Error {
     )]
     AlreadyBootstrapped(u64),
     #[error(
+        "this member would form a second cluster: the running one at {peer} lists its peer URL as member \
+         {member_id:x}, whose data directory is gone. Remove that member from the cluster and add it again. To start a \
+         new cluster instead, stop all old members first"
+    )]
+    PeerUrlInUse { peer: String, member_id: u64 },
+    #[error(
         "cannot fetch cluster info from peer urls: no other member of --initial-cluster={0} responds; \
          joining with --initial-cluster-state=existing needs a running cluster"
     )]

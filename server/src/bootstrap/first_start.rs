@@ -91,17 +91,26 @@ async fn initial_members(config: &Config) -> Result<(String, String), Error> {
     Ok((list, token.clone()))
 }
 
-/// Fails if this member ID has already served clients: it has lost its data, and could help elect a leader that lacks
-/// acknowledged writes. Also fails if the peers run etcd.
+/// Fails if this member has already served clients: it has lost its data, and could help elect a leader that lacks
+/// acknowledged writes, or form a second cluster. Also fails if the peers run etcd.
 async fn ensure_not_bootstrapped(cluster: &InitialCluster, peers: PeerHttpClient<'_>) -> Result<(), Error> {
     let others = cluster.members.iter().filter(|member| member.id != cluster.own);
     let urls: Vec<Url> = others.flat_map(|member| member.peer_urls.clone()).collect();
     // Ignore peers that don't respond. Use a short timeout, because peers that are also starting accept connections
     // without responding.
     let responses = PeerHttpClient { timeout: peers.timeout / 2, ..peers }.member_lists(&urls).await;
-    let mut listed = responses.iter().flat_map(|response| &response.members);
-    if listed.any(|member| member.id == cluster.own && !member.client_urls.is_empty()) {
-        return Err(Error::AlreadyBootstrapped(cluster.own));
+    let own = cluster.members.iter().filter(|member| member.id == cluster.own);
+    let own_urls: Vec<String> = own.flat_map(|member| to_strings(&member.peer_urls)).collect();
+    for response in &responses {
+        for member in response.members.iter().filter(|member| !member.client_urls.is_empty()) {
+            if member.id == cluster.own {
+                return Err(Error::AlreadyBootstrapped(cluster.own));
+            }
+            // After a restore, a replacement or `member add`, the member's ID no longer follows from its settings.
+            if member.peer_urls.iter().any(|url| own_urls.contains(url)) {
+                return Err(Error::PeerUrlInUse { peer: response.url.to_string(), member_id: member.id });
+            }
+        }
     }
     let in_cluster = responses.iter().filter(|response| response.cluster_id == cluster.cluster_id);
     PeerProtocols::probe(peers, in_cluster).await.reject_rafthttp(Obstacle::NewCluster)

@@ -52,7 +52,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::memory_budget::MemoryBudget;
 pub use crate::recovery::ExitReason;
-use crate::recovery::{Host as _, OpenedMember, Recovery, RunningMarker, Supervisor};
+use crate::recovery::{ForceFlag, Host as _, OpenedMember, Recovery, RunningMarker, Supervisor, forced_removals_route};
 use crate::{bootstrap, open_files};
 
 /// Runs a member until `stop` is cancelled or a component fails.
@@ -68,17 +68,19 @@ pub async fn run(
 /// Runs a member on its own, or in the `pod` of a StatefulSet.
 async fn run_in(
     pod: Option<&Pod>,
-    config: Config,
+    mut config: Config,
     metrics: Arc<Metrics>,
     log: telemetry::Handle,
     stop: CancellationToken,
 ) -> Result<ExitReason, Error> {
+    let force_flag = ForceFlag::resolve(&mut config);
     let security = Security::load(&config)?;
     bootstrap::check_etcd_peers(&config, &security.peer_dialer).await?;
     // Binds the sockets before it creates the data directory. Scripts take an existing directory as a sign that the
     // member has run.
     let sockets = Sockets::bind(&config, &security).await?;
     let data_dir = DataDir::open(&config.data_dir)?;
+    force_flag.renew_if_unset(&data_dir)?;
     announce::start(&config);
     // Must come before anything is written: on a full disk, this frees the reserved space.
     let disks = check_disks(&config, &data_dir);
@@ -90,11 +92,12 @@ async fn run_in(
     // Boxed, so that this large future's memory is freed after startup.
     let opening = Box::pin(open::open(&recovery, &sockets, pod));
     let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(ExitReason::Stopped) };
-    let Some((opened, is_undecided)) = opened? else { return Ok(ExitReason::Removed) };
+    let Some((opened, is_undecided)) = opened? else { return Ok(ExitReason::after_removal(&data_dir)?) };
     let _running = RunningMarker::create(&data_dir);
     let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: None };
     let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
-    let prepared = StartupResources { sockets, disks, hook, gateway_routes, is_undecided };
+    let forced_removals = forced_removals_route(data_dir.forced_removals());
+    let prepared = StartupResources { sockets, disks, hook, gateway_routes, forced_removals, is_undecided };
     run_opened(&recovery, pod, log, &stop, prepared, opened).await
 }
 
@@ -105,6 +108,7 @@ struct StartupResources {
     hook: client::Hook,
     /// `None` if the JSON gateway is disabled.
     gateway_routes: Option<gateway::Routes>,
+    forced_removals: axum::Router,
     /// Whether the member is mixed only because others were absent at its import.
     is_undecided: bool,
 }
@@ -119,7 +123,7 @@ async fn run_opened(
     opened: OpenedMember,
 ) -> Result<ExitReason, Error> {
     let Recovery { config, data_dir, dial, host: &Host { metrics, disk_full_gate, .. } } = *recovery;
-    let StartupResources { mut sockets, disks, hook, gateway_routes, is_undecided } = prepared;
+    let StartupResources { mut sockets, disks, hook, gateway_routes, forced_removals, is_undecided } = prepared;
     let OpenedMember { identity, wal, store, writer, is_restart } = opened;
     let observer = Arc::new(RaftObserver::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
     let options = raft_options(config, identity, data_dir, dial.clone(), observer.clone());
@@ -153,9 +157,9 @@ async fn run_opened(
     let running = RunningMember::new(config, member, lessor, metrics.clone(), observer, traces, log);
 
     // Serves peers first, because without them there is no quorum.
-    running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, pod, data_dir);
+    running.serve_peers(std::mem::take(&mut sockets.peers), peer_routes, forced_removals, pod, data_dir);
     announce::serving_peers(config, identity.member_id);
-    let jobs = running.start_jobs(recovery, wal, disks, is_undecided);
+    let jobs = running.start_jobs(recovery, wal.clone(), disks, is_undecided);
 
     let serve = async {
         let pod_jobs = match pod {
@@ -191,7 +195,7 @@ async fn run_opened(
     tokio::join!(running.stop(), raft.engine().drain(&raft));
     supervisor.finish(&outcome).await?;
     announce::shutdown(config, "closed etcd server");
-    Ok(outcome)
+    Ok(Box::pin(recovery.examine_exit(outcome, &raft, wal.last().max(store.applied()))).await?)
 }
 
 /// After WAL replay has failed on a full disk, waits for enough free space to restart.
@@ -327,7 +331,14 @@ impl RunningMember {
         }
     }
 
-    fn serve_peers(&self, listeners: Vec<Listener>, routes: PeerRoutes, pod: Option<&Pod>, data_dir: &DataDir) {
+    fn serve_peers(
+        &self,
+        listeners: Vec<Listener>,
+        routes: PeerRoutes,
+        other_routes: axum::Router,
+        pod: Option<&Pod>,
+        data_dir: &DataDir,
+    ) {
         let service = peer::Service {
             raft: self.member.raft().clone(),
             store: self.member.store().clone(),
@@ -336,7 +347,7 @@ impl RunningMember {
         };
         let routes = routes.router(service.raft.clone(), self.lessor.clone()).merge(self.admin.version_router());
         let routes = routes.merge(pod.map(|pod| pod.peer_routes(service.raft.clone())).unwrap_or_default());
-        let services = peer::services(service, self.member.clone(), routes);
+        let services = peer::services(service, self.member.clone(), routes.merge(other_routes));
         let reverse = services.clone().serve_reverse_connections();
         self.internal_tasks.spawn(self.stop_peers.clone().run_until_cancelled_owned(reverse));
         let connections = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));

@@ -76,6 +76,7 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
     };
     let Some(import) = prepared? else { return Ok(false) };
     if config.force_new_cluster {
+        import.check_native_replay()?;
         return Ok(import.complete(None).map(|()| false)?);
     }
     let source = import.source();
@@ -83,7 +84,12 @@ async fn import(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<
         return Ok(data_dir.mark_removed().map(|()| false)?);
     }
     let cluster = bootstrap::EtcdCluster::new(config, dial, source.identity, source.cluster().clone());
-    let mode = match sockets.serve_peers_during(anonymous, cluster.find_takeover(source)).await? {
+    let takeover = sockets.serve_peers_during(anonymous, cluster.find_takeover(source)).await?;
+    if takeover.is_none() {
+        // Before the wait, in which the peers count on this member for their quorum.
+        import.check_native_replay()?;
+    }
+    let mode = match takeover {
         Some(state) => ImportMode::Mixed(state),
         None if source.cluster().members.len() <= 1 => ImportMode::Native,
         None => {
@@ -129,6 +135,10 @@ async fn bootstrap_member(
     sockets: &Sockets,
     pod: Option<&Pod>,
 ) -> Result<OpenedMember, Error> {
+    if recovery.config.force_new_cluster {
+        // There is nothing to recover, and the next start must not take the flag for a new request.
+        recovery.data_dir.use_up_force_flag()?;
+    }
     let info = match pod {
         Some(pod) => pod.identify(recovery, sockets).await,
         None => bootstrap::identify(recovery.config, recovery.dial).await?,

@@ -51,15 +51,6 @@ pub enum PeerPresence {
     Known,
 }
 
-/// The state of `--force-new-cluster`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ForceNewCluster {
-    Unset,
-    Requested,
-    /// The flag took effect on an earlier start, and was left set.
-    StillSet,
-}
-
 #[derive(Debug, Clone, Copy)]
 pub struct FaultState {
     pub fault: Fault,
@@ -74,7 +65,8 @@ pub struct FaultState {
     /// Whether the cluster can replace a member automatically. A mixed one can't.
     pub can_replace: bool,
     pub peers: PeerPresence,
-    pub force: ForceNewCluster,
+    /// Whether this start applies `--force-new-cluster`.
+    pub is_forced: bool,
     pub on_data_loss: OnDataLoss,
 }
 
@@ -121,15 +113,13 @@ pub fn decide(state: FaultState) -> RecoveryAction {
 }
 
 fn at_start(state: FaultState) -> RecoveryAction {
-    let FaultState { fault, wal_is_complete, peers, force, .. } = state;
-    let continues_alone =
-        force == ForceNewCluster::Requested || force == ForceNewCluster::StillSet && peers == PeerPresence::Absent;
+    let FaultState { fault, wal_is_complete, peers, is_forced, .. } = state;
     let accepts_copy = state.is_live_copy && peers == PeerPresence::Absent && state.on_data_loss != OnDataLoss::Stop;
     match fault {
         _ if fault.affects_store() && wal_is_complete => RecoveryAction::RebuildStore,
-        _ if fault.affects_store() && continues_alone => RecoveryAction::Stop(StopReason::Fault),
+        _ if fault.affects_store() && is_forced => RecoveryAction::Stop(StopReason::Fault),
         Fault::Recorded => replace(state),
-        _ if continues_alone => RecoveryAction::SalvageWal,
+        _ if is_forced => RecoveryAction::SalvageWal,
         Fault::WalCorrupt if accepts_copy => RecoveryAction::AcceptCopiedWal,
         Fault::WalVolumeMissing => RecoveryAction::Stop(StopReason::Fault),
         _ => replace(state),
@@ -180,7 +170,7 @@ mod tests {
             wal_is_complete: false,
             can_replace: true,
             peers: PeerPresence::Known,
-            force: ForceNewCluster::Unset,
+            is_forced: false,
             on_data_loss: OnDataLoss::Replace,
         }
     }
@@ -196,10 +186,7 @@ mod tests {
             [PeerPresence::Absent, PeerPresence::Unknown, PeerPresence::Known]
                 .map(|peers| FaultState { peers, ..state })
         });
-        let all = all.flat_map(|state| {
-            [ForceNewCluster::Unset, ForceNewCluster::Requested, ForceNewCluster::StillSet]
-                .map(|force| FaultState { force, ..state })
-        });
+        let all = all.flat_map(|state| [false, true].map(|is_forced| FaultState { is_forced, ..state }));
         all.flat_map(|state| {
             [OnDataLoss::Replace, OnDataLoss::Stop].map(|on_data_loss| FaultState { on_data_loss, ..state })
         })
@@ -221,7 +208,7 @@ mod tests {
         for state in all_states() {
             match decide(state) {
                 RecoveryAction::SalvageWal => {
-                    assert!(state.force != ForceNewCluster::Unset && !state.is_running, "{state:?}")
+                    assert!(state.is_forced && !state.is_running, "{state:?}")
                 }
                 RecoveryAction::RebuildStore => {
                     assert!(state.wal_is_complete && state.fault.affects_store(), "{state:?}")
@@ -249,14 +236,12 @@ mod tests {
             (FaultState { is_live_copy: true, on_data_loss: OnDataLoss::Stop, ..alone(wal) }, stop),
             (FaultState { peers: PeerPresence::Unknown, ..wal }, RecoveryAction::Stop(StopReason::PeersUnknown)),
             (FaultState { on_data_loss: OnDataLoss::Stop, ..wal }, RecoveryAction::Stop(StopReason::Policy)),
-            (FaultState { force: ForceNewCluster::Requested, ..wal }, RecoveryAction::SalvageWal),
-            (FaultState { force: ForceNewCluster::StillSet, ..wal }, RecoveryAction::Replace),
-            (FaultState { force: ForceNewCluster::StillSet, ..alone(wal) }, RecoveryAction::SalvageWal),
+            (FaultState { is_forced: true, ..wal }, RecoveryAction::SalvageWal),
             (fault_state(Fault::WalVolumeMissing), stop),
             (FaultState { lasted: IO_ERROR_GRACE, ..fault_state(Fault::WalUnreadable) }, RecoveryAction::Wait),
             (FaultState { lasted: IO_ERROR_GRACE, ..alone(fault_state(Fault::WalUnreadable)) }, stop),
             (store, RecoveryAction::Replace),
-            (FaultState { force: ForceNewCluster::Requested, ..store }, stop),
+            (FaultState { is_forced: true, ..store }, stop),
             (FaultState { wal_is_complete: true, ..store }, RecoveryAction::RebuildStore),
             (running(store), RecoveryAction::Replace),
             (running(alone(store)), RecoveryAction::Serve),

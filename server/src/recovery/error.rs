@@ -94,10 +94,17 @@ pub enum Error {
     ForceRefused(&'static str),
     /// Lists the IDs and peer URLs of the running members.
     #[error(
-        "--force-new-cluster is refused: the other members have a quorum without this one, and would exit ({0}). Start \
-         this member without the flag. To continue with its data alone, stop the others first"
+        "--force-new-cluster is refused: the other members have a quorum without this one, and would exit ({0}). \
+         Later starts ignore the flag. To continue with this member's data alone, stop the others, and delete \
+         member/forced in its data directory"
     )]
     ClusterHasQuorum(String),
+    #[error(
+        "the member has been permanently removed from the cluster by --force-new-cluster, and may have acknowledged \
+         writes that the cluster lacks ({0}). Keep its data directory until you have checked that: see \
+         docs/operate/recovery.md"
+    )]
+    RemovedWithWrites(String),
     #[error("failed to write the new membership to the WAL")]
     Force(#[source] io::Error),
     #[error("failed to continue the WAL after the last entry that the store has applied")]
@@ -118,6 +125,7 @@ impl Error {
             | Self::WalBehindStore { .. }
             | Self::StoreTooOld { .. }
             | Self::Recorded(_)
+            | Self::RemovedWithWrites(_)
             | Self::PeersUnknown(_)
             | Self::Policy(_)
             | Self::Mixed(_) => true,

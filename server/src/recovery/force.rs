@@ -4,22 +4,60 @@
 //! and no peer is left to tell. So a write that seemed to fail may still take effect.
 //!
 //! In a mixed cluster, that entry is also the finalize entry.
+//!
+//! The flag often stays in a settings file. Applied at some later start, it would discard the writes that this member
+//! has missed by then. So one start uses it up: see [`ForceFlag`].
 
 use std::time::Duration;
 
-use quorate_config::Url;
 use quorate_config::url::to_strings;
+use quorate_config::{Config, Url};
 use quorate_consensus as consensus;
+use quorate_format::data_dir::MEMBER;
 use quorate_format::position::Position;
 use quorate_machine::mark;
+use quorate_member::data_dir::{self, DataDir};
 use quorate_member::identity::Identity;
 use quorate_store::Store;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 use tokio::time::Instant;
 
-use super::decision::ForceNewCluster;
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{ListedMember, PeerHttpClient, parse_urls};
+
+/// The state of `--force-new-cluster`. A start uses the flag up if it applies it, refuses it because peers are
+/// running, or has no data. So does a restore for several members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ForceFlag {
+    Unset,
+    Requested,
+    UsedUp,
+}
+
+impl ForceFlag {
+    /// Clears the flag in `config` if it is used up, so that nothing else in the process sees it.
+    pub fn resolve(config: &mut Config) -> Self {
+        let marker = data_dir::forced_marker(&config.data_dir.join(MEMBER));
+        match (config.force_new_cluster, marker.exists()) {
+            (false, _) => Self::Unset,
+            (true, false) => Self::Requested,
+            (true, true) => {
+                tracing::warn!(
+                    marker = %marker.display(),
+                    "ignoring --force-new-cluster, which is left over from an earlier start. To force a new cluster \
+                     again, delete the marker file and restart this member"
+                );
+                config.force_new_cluster = false;
+                Self::UsedUp
+            }
+        }
+    }
+
+    /// Lets the flag work again once it was unset. Call it first, so that it holds even if this start fails.
+    pub fn renew_if_unset(self, data_dir: &DataDir) -> Result<(), data_dir::Error> {
+        if self == Self::Unset { data_dir.clear_forced() } else { Ok(()) }
+    }
+}
 
 /// A running peer whose member list still includes this member.
 struct RunningPeer {
@@ -32,25 +70,14 @@ struct RunningPeer {
 }
 
 impl<H: Host> Recovery<'_, H> {
-    /// Applies `--force-new-cluster`, unless it is left over from an earlier start and peers are running.
-    pub(super) async fn force_if_due(
+    /// Applies `--force-new-cluster`.
+    pub(super) async fn force(
         &self,
         wal: &Wal,
         store: &Store,
         members: &[consensus::Member],
         identity: Identity,
     ) -> Result<(), Error> {
-        let force = self.force();
-        if force == ForceNewCluster::Unset {
-            return Ok(());
-        }
-        if force == ForceNewCluster::StillSet && self.any_peer_running(members, identity).await {
-            tracing::warn!(
-                "--force-new-cluster took effect on an earlier start, and other members of the cluster are running: \
-                 ignoring it"
-            );
-            return Ok(());
-        }
         // Even if a finalize entry is recorded, the WAL may lack it, and no peer is left to send it.
         let finalizes = self
             .data_dir
@@ -63,15 +90,10 @@ impl<H: Host> Recovery<'_, H> {
             return Err(Error::ForceLosesV2Keys);
         }
         let peer_urls = to_strings(&self.config.advertise_peer_urls);
+        let last = wal.last();
         force_new_cluster(wal, members, identity.member_id, peer_urls, finalizes).await?;
-        Ok(self.data_dir.mark_forced()?)
-    }
-
-    /// Returns whether any other member of this cluster responds.
-    async fn any_peer_running(&self, members: &[consensus::Member], identity: Identity) -> bool {
-        let others = members.iter().filter(|member| member.id != identity.member_id);
-        let urls = parse_urls(others.flat_map(|other| &other.peer_urls));
-        !PeerHttpClient::new(self.config, self.dial).member_lists_in(identity.cluster_id, &urls).await.is_empty()
+        let removed = members.iter().map(|member| member.id).filter(|id| *id != identity.member_id);
+        Ok(self.data_dir.mark_forced(removed, last)?)
     }
 
     /// Rejects `--force-new-cluster` if the other members still have a quorum. The flag would take down their working
@@ -109,7 +131,12 @@ impl<H: Host> Recovery<'_, H> {
         mark!("recovery: quorum prevents a forced cluster");
         let named =
             running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", to_strings(urls).join(", ")));
-        Err(Error::ClusterHasQuorum(named.collect::<Vec<_>>().join("; ")))
+        Err(self.refuse_force(Error::ClusterHasQuorum(named.collect::<Vec<_>>().join("; "))))
+    }
+
+    /// Uses up a flag that running peers rule out. A supervisor would otherwise repeat the start until they are down.
+    pub(super) fn refuse_force(&self, refusal: Error) -> Error {
+        self.data_dir.use_up_force_flag().map_or_else(Error::from, |()| refusal)
     }
 
     /// After a takeover, adds the members that the peers list. `members` lacks etcd's changes that the store hasn't

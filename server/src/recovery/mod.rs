@@ -10,6 +10,7 @@
 //! | [`running`], [`scrub`] | the same loop at runtime, and the daily scrub that finds faults |
 //! | [`replace`], [`quarantine`] | request this member's replacement, and quarantine its old data |
 //! | [`force`], [`salvage`] | `--force-new-cluster`, also with a corrupt WAL |
+//! | [`removal`] | tell a removed member whether it has writes that a forced cluster lacks |
 //! | [`live_copy`] | start on a copy that was taken while the member ran |
 //! | [`peers`] | record the peer URLs, for a start without data |
 //!
@@ -24,6 +25,7 @@ mod inspect;
 mod live_copy;
 mod peers;
 mod quarantine;
+mod removal;
 mod replace;
 mod running;
 mod salvage;
@@ -33,6 +35,7 @@ mod start;
 use std::path::Path;
 
 pub use error::Error;
+pub use force::ForceFlag;
 pub use live_copy::{PURGE_DELAY, RunningMarker};
 pub use peers::record_peers;
 use quorate_config::{Config, Url};
@@ -41,6 +44,7 @@ use quorate_member::process_id::ProcessId;
 use quorate_store as store;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
+pub use removal::forced_removals_route;
 pub use running::{ExitReason, Supervisor};
 pub use start::{OpenedMember, StartOutcome};
 

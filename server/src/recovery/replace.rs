@@ -26,8 +26,6 @@ use crate::bootstrap::{self, PeerHttpClient, static_list};
 use crate::own_address;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(200));
-/// Extra advice for when `--force-new-cluster` is set but ignored, because it is left over from an earlier start.
-const FORCE_IGNORED_HINT: &str = ". The flag already took effect on an earlier start of this member: start it once without the flag, and then with it again";
 /// How many election timeouts to keep retrying when the leader refuses a replacement because this member is "still
 /// running". The leader needs one timeout to notice that the previous process has exited. If the refusal persists,
 /// another process is using this member's ID.
@@ -107,8 +105,7 @@ impl<H: Host> Recovery<'_, H> {
                 reasons,
                 "waiting for the other members to elect a leader, which will replace this member by a new one. If too \
                  many members are lost for good, start the one with the newest data with --force-new-cluster: \
-                 docs/operate/recovery.md says how to find it{}",
-                if self.config.force_new_cluster { FORCE_IGNORED_HINT } else { "" }
+                 docs/operate/recovery.md says how to find it"
             );
         }
         Ok(ReplacementOutcome::NotYet)

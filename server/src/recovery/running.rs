@@ -17,9 +17,7 @@ use quorate_store::Store;
 use quorate_wal::Wal;
 use tokio::time::Instant;
 
-use super::decision::{
-    Fault, FaultState, ForceNewCluster, GRACE_BEFORE_REPLACEMENT, PeerPresence, RecoveryAction, StopReason, decide,
-};
+use super::decision::{Fault, FaultState, GRACE_BEFORE_REPLACEMENT, PeerPresence, RecoveryAction, StopReason, decide};
 use super::error::stopped_by_policy;
 use super::inspect::SurvivingState;
 use super::scrub::{FIRST_SCRUB_DELAY, SCRUB_INTERVAL, VerifyWal, WalFault, scrub, verify_wal_chunk};
@@ -205,7 +203,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 wal_is_complete: self.wal.is_complete() && !is_wal_corrupt,
                 can_replace: self.raft.capabilities().member_replacement,
                 peers: if is_alone { PeerPresence::Absent } else { PeerPresence::Known },
-                force: ForceNewCluster::Unset,
+                is_forced: false,
                 on_data_loss: self.recovery.config.on_data_loss,
             }) {
                 RecoveryAction::Wait => tokio::time::sleep(READ_RETRY_INTERVAL).await,

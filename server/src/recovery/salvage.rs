@@ -44,10 +44,10 @@ impl<H: Host> Recovery<'_, H> {
         let mut peer_urls: Vec<String> = members.into_iter().flat_map(|member| member.peer_urls).collect();
         peer_urls.extend(self.data_dir.peers().unwrap_or_default());
         if !PeerHttpClient::new(self.config, self.dial).member_lists(&self.other_urls(&peer_urls)).await.is_empty() {
-            return Err(Error::ForceRefused(
+            return Err(self.refuse_force(Error::ForceRefused(
                 "the ids of this member are lost, and other members of its cluster are running. Remove it, and add it \
                  again with an empty data directory",
-            ));
+            )));
         }
         Ok(bootstrap::static_list::standalone_identity(self.config).map_err(bootstrap::Error::from)?)
     }
@@ -56,10 +56,10 @@ impl<H: Host> Recovery<'_, H> {
     /// leader that lacks acknowledged writes.
     pub(super) async fn ensure_not_listed_by_peers(&self, surviving: &SurvivingState) -> Result<(), Error> {
         match self.members(surviving).await.get(&surviving.identity.member_id) {
-            Some(peer_urls) if self.serves_peer_urls(peer_urls).await => Err(Error::ForceRefused(
-                "this member has lost data, and other members of its cluster are running. Start it without the flag, \
-                 and they replace it",
-            )),
+            Some(peer_urls) if self.serves_peer_urls(peer_urls).await => Err(self.refuse_force(Error::ForceRefused(
+                "this member has lost data, and other members of its cluster are running. Start it again, and they \
+                 replace it",
+            ))),
             _ => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ use quorate_store::{Store, Writer};
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
-use super::decision::{FaultState, ForceNewCluster, RecoveryAction, StopReason, decide};
+use super::decision::{FaultState, RecoveryAction, StopReason, decide};
 use super::inspect::{FaultReport, Inspection, Intact, newest_members};
 use super::replace::{ReplacementAttempts, ReplacementOutcome};
 use super::{Error, Host, Recovery};
@@ -50,13 +50,8 @@ impl<H: Host> Recovery<'_, H> {
     /// Opens the WAL and the store, recovering them if needed. Cancel safe: dropping the future is equivalent to a
     /// crash.
     pub async fn start(&self) -> Result<StartOutcome, Error> {
-        if !self.config.force_new_cluster {
-            if self.data_dir.is_removed() {
-                return Ok(StartOutcome::Removed);
-            }
-            // A marker file keeps a leftover `--force-new-cluster` from being applied again. The flag is unset now, so
-            // delete the marker. Do it first, so that the flag works next time even if this start fails.
-            self.data_dir.clear_forced()?;
+        if self.data_dir.is_removed() && !self.config.force_new_cluster {
+            return Ok(StartOutcome::Removed);
         }
         self.data_dir.clean_up(consensus::clean_up_snapshots)?;
         // Before the inspection, because opening the store deletes the SST files of its earlier states.
@@ -149,7 +144,7 @@ impl<H: Host> Recovery<'_, H> {
                 wal_is_complete: report.wal_is_complete,
                 can_replace: !self.data_dir.is_mixed()?,
                 peers: report.peer_presence(),
-                force: self.force(),
+                is_forced: self.config.force_new_cluster,
                 on_data_loss: self.config.on_data_loss,
             });
             match action {
@@ -176,21 +171,13 @@ impl<H: Host> Recovery<'_, H> {
     async fn diagnose(&self) -> Result<Inspection, Error> {
         match self.recorded_loss()? {
             // `--force-new-cluster` overrides a recorded loss, provided that no running peer still lists this member.
-            Some(FaultReport { surviving: Some(surviving), .. }) if self.force() == ForceNewCluster::Requested => {
+            Some(FaultReport { surviving: Some(surviving), .. }) if self.config.force_new_cluster => {
                 self.ensure_not_listed_by_peers(&surviving).await?;
             }
             Some(report) => return Ok(Inspection::Faulty(Box::new(report))),
             None => {}
         }
         self.inspect().await
-    }
-
-    pub(super) fn force(&self) -> ForceNewCluster {
-        match (self.config.force_new_cluster, self.data_dir.was_forced()) {
-            (false, _) => ForceNewCluster::Unset,
-            (true, false) => ForceNewCluster::Requested,
-            (true, true) => ForceNewCluster::StillSet,
-        }
     }
 
     async fn restart(&self, Intact { identity, wal, store, writer }: Intact) -> Result<OpenedMember, Error> {
@@ -200,9 +187,9 @@ impl<H: Host> Recovery<'_, H> {
         let peers = members.iter().filter(|member| member.id != identity.member_id);
         let urls = bootstrap::parse_urls(peers.flat_map(|member| &member.peer_urls));
         urls.iter().filter(|url| !url.is_unix()).for_each(|url| self.dial.prefetch(url.host()));
-        match self.force() {
-            ForceNewCluster::Requested => self.ensure_quorum_is_lost(&members, identity).await?,
-            ForceNewCluster::Unset | ForceNewCluster::StillSet => self.ensure_not_running(&members, identity).await?,
+        match self.config.force_new_cluster {
+            true => self.ensure_quorum_is_lost(&members, identity).await?,
+            false => self.ensure_not_running(&members, identity).await?,
         }
         let (last, commit) = (wal.last(), wal.commit_index());
         // A member that has joined etcd gets its first entries from the leader.
@@ -210,7 +197,9 @@ impl<H: Host> Recovery<'_, H> {
             let info = BootstrapInfo::restarted(identity.member_id, identity.cluster_id);
             bootstrap::ensure_first_entry(self.config, self.dial, &wal, &info).await?;
         }
-        self.force_if_due(&wal, &store, &members, identity).await?;
+        if self.config.force_new_cluster {
+            self.force(&wal, &store, &members, identity).await?;
+        }
         tracing::info!(
             local_member_id = format!("{:x}", identity.member_id),
             cluster_id = format!("{:x}", identity.cluster_id),
@@ -358,7 +347,7 @@ mod tests {
 
             for flag in [FORCE, FORCE, NO_FORCE] {
                 if flag == FORCE && data_dir.was_forced() {
-                    // Lose the WAL a second time, with the flag still set.
+                    // Lose the WAL a second time.
                     break_wal(&wal_dir);
                 }
                 let OpenedMember { wal, store, writer, identity: same, .. } = start(&data_dir, dir.path(), flag).await;
@@ -431,6 +420,7 @@ mod tests {
         let other = tokio::spawn(fake_peer(identity, UnixListener::bind(&socket).unwrap()));
         let refused = try_start(&data_dir, dir.path(), &format!("{cluster} {FORCE}")).await.err().unwrap().to_string();
         assert!(refused.contains("--force-new-cluster is refused") && refused.contains("/other"), "{refused}");
+        assert!(data_dir.was_forced(), "a supervisor's restarts would apply the flag once the others are down");
         other.abort();
     }
 
@@ -468,7 +458,6 @@ mod tests {
         assert!(refused.contains("--initial-cluster"), "{refused}");
         // The second round simulates a crash before the `forced` marker was written.
         for _ in 0..2 {
-            data_dir.clear_forced().unwrap();
             data_dir.record_loss(&loss).unwrap();
             let forced = start(&data_dir, dir.path(), FORCE).await;
             assert_eq!((forced.identity.member_id, forced.is_restart), (identity.member_id, true));
@@ -520,7 +509,7 @@ mod tests {
         assert!(refused.contains("start this member with --initial-cluster"), "{refused}");
     }
 
-    /// `--force-new-cluster` is still set, and the lost WAL tail held the entry that removed the other members.
+    /// The lost WAL tail held the entry that removed the other members.
     #[tokio::test]
     async fn force_new_cluster_stays_single_member_after_wal_truncation() {
         let dir = tempfile::tempdir().unwrap();
@@ -529,7 +518,7 @@ mod tests {
         let list = format!("--initial-cluster=default=http://localhost:2380,other={other}");
         let OpenedMember { wal, .. } = start(&data_dir, dir.path(), &list).await;
         wal.close().await.unwrap();
-        data_dir.mark_forced().unwrap();
+        data_dir.mark_forced([], Position::default()).unwrap();
         truncate_segments(&dir.path().join("member/wal"));
         let OpenedMember { wal, store, .. } = start(&data_dir, dir.path(), &format!("{list} {FORCE}")).await;
         assert_eq!(newest_members(Some(&wal), Some(&store)).unwrap().len(), 1);

@@ -12,7 +12,7 @@ use quorate_member::data_dir::DataDir;
 use quorate_member::marker;
 
 use crate::files::{self, Files};
-use crate::{Error, Layout, legacy};
+use crate::{Error, Layout};
 
 /// Commits an import whose store and segment are durable.
 pub(crate) fn import(data_dir: &DataDir, layout: &Layout, keeps_database: bool) -> Result<(), Error> {
@@ -98,6 +98,5 @@ pub fn write_marker(data_dir: &DataDir) -> Result<(), Error> {
     if !path.exists() {
         Files(data_dir.disk()).write(&path, marker::CONTENT.as_bytes())?;
     }
-    // Release 90d04af5 ignores the format version, so the marker has to keep it from etcd's entries.
-    if marker::is_marker(&path) && data_dir.takeover()?.is_none() { legacy::allow_rollback(data_dir) } else { Ok(()) }
+    Ok(())
 }

@@ -47,6 +47,11 @@ pub enum Error {
          its effect. Start etcd on this directory, and stop it once it is healthy"
     )]
     UncertainPromotion { index: u64, id: u64 },
+    #[error(
+        "entry {index} of the WAL isn't in etcd's database yet. Some patch releases of etcd apply it, but Quorate \
+         would refuse it ({refusal}). Start etcd on all members, stop their clients, and then stop etcd with SIGTERM"
+    )]
+    UncertainRequest { index: u64, refusal: String },
     #[error("{} names no members: the member hasn't joined a cluster yet. Remove it, and add it again", .0.display())]
     NoMembers(PathBuf),
     #[error("cannot use the database {}", path.display())]

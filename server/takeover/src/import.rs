@@ -13,7 +13,7 @@ use quorate_store::{self as store, Bucket, POLICY_KEY};
 use crate::etcd::database::{self, Database};
 use crate::etcd::{Cluster, EtcdDir};
 use crate::segment::SegmentWriter;
-use crate::{Error, Layout, Space, commit, legacy};
+use crate::{Error, Layout, Space, commit, legacy, trial};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -79,6 +79,16 @@ impl Import {
 
     pub fn source(&self) -> &EtcdDir {
         &self.source
+    }
+
+    /// Fails if a native member would refuse an unapplied entry that etcd may have acknowledged. A mixed member needs
+    /// no such check, because it learns etcd's exact release from its peers.
+    pub fn check_native_replay(&self) -> Result<(), Error> {
+        let options = store::Options { write_buffer_bytes: self.write_buffer_bytes, ..store::Options::default() };
+        let scratch = self.data_dir.temp_checkpoint_path();
+        let checked = trial::replay(&self.source, &self.layout, &scratch, options);
+        let removed = if scratch.exists() { self.layout.files().remove(&scratch) } else { Ok(()) };
+        checked.and(removed)
     }
 
     /// Replaces etcd's files by the new ones, and keeps the former under other names. With `takeover`, the member
@@ -236,8 +246,6 @@ mod tests {
             assert_eq!(fs::read(layout.member().join("format")).is_ok_and(|format| format == b"2\n"), is_committed);
             assert!(fs::read(layout.database_before_import()).unwrap() == database);
             assert!(segment(&layout.wal_before_import()) == segment(&before.layout.wal_dir));
-            commit::write_marker(&data_dir).unwrap();
-            assert_eq!(data_dir.import_record().is_none(), is_committed);
         });
     }
 

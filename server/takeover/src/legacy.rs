@@ -1,4 +1,4 @@
-//! Compatibility with the imports of releases 82d7c89 and 90d04af5.
+//! Opens a data directory in which release 82d7c89 or 90d04af5 has crashed during an import.
 //!
 //! During an import, 90d04af5 keeps the file `member/importing`. It has a line of three numbers, and a line with the
 //! size and mtime of etcd's database.
@@ -9,12 +9,6 @@ use quorate_member::data_dir::DataDir;
 use quorate_wal::PRE_IMPORT_NAME;
 
 use crate::{Error, Layout, files};
-
-/// Lets 90d04af5 start beside the marker. It refuses any `member/snap/db` next to a store, unless `member/importing`
-/// describes that file.
-pub fn allow_rollback(data_dir: &DataDir) -> Result<(), Error> {
-    Ok(data_dir.write_import_record(&format!("0 0 0{}", description(data_dir)?))?)
-}
 
 /// Handles an import that crashed in an earlier release: completes it if the store exists, and undoes it otherwise.
 pub fn resume(data_dir: &DataDir, layout: &Layout) -> Result<(), Error> {
@@ -67,7 +61,8 @@ mod tests {
             layout.files().create_dir(&target).unwrap();
             layout.files().move_into(&segment, &target).unwrap();
             if kept.starts_with("wal/") {
-                allow_rollback(&DataDir::open(&layout.data_dir).unwrap()).unwrap();
+                let record = format!("0 0 0{}", description(&fixture.data_dir()).unwrap());
+                std::fs::write(layout.member().join("importing"), record).unwrap();
             }
             if kept == "wal/before-import" {
                 layout.files().write(&segment, b"the import's own WAL").unwrap();

@@ -1,7 +1,7 @@
 //! Converts a member's data directory in place: from etcd's format to Quorate's, and back.
 //!
 //! - [`etcd`]: reads a directory of etcd 3.4 to 3.7 as that release would. It changes nothing.
-//! - [`Import`]: converts it at the server's first start.
+//! - [`Import`]: converts it at the server's first start. [`trial`] checks that no acknowledged write is lost.
 //! - [`revert()`]: converts it back, for `etcdutl takeover revert`.
 //! - [`commit`]: swaps the old files for the new ones, and resumes after a crash.
 //! - [`snapshot`]: converts the Raft snapshots that the running members of a mixed cluster exchange.
@@ -26,6 +26,7 @@ pub mod snapshot;
 mod space;
 #[cfg(test)]
 mod testing;
+mod trial;
 
 pub use commit::write_marker;
 pub use error::Error;

@@ -78,6 +78,35 @@ fn restore(snapshot: &Path, cluster: &Cluster, at: usize, token: &str) {
     assert!(command.output().unwrap().status.success());
 }
 
+/// The restore has another token than the members' flags, so an empty member derives IDs that the cluster doesn't list.
+/// All members also have a leftover `--force-new-cluster`.
+#[tokio::test]
+async fn empty_members_form_no_second_cluster_beside_one_with_other_ids() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let snapshot = cluster.dir().join("snapshot.db");
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &[cluster.members()[0].endpoint()]).unwrap();
+    ctl.run(&["snapshot", "save", snapshot.to_str().unwrap()]).await.unwrap().success().unwrap();
+    cluster.kill_all().unwrap();
+    for at in 0..3 {
+        restore(&snapshot, &cluster, at, "restored");
+        cluster.member(at).flag("--force-new-cluster");
+    }
+    cluster.launch_all().await.unwrap();
+    // A linearizable read, so this member has the others' client URLs afterwards.
+    let mut survivor = cluster.members()[2].client().await.unwrap();
+    survivor.get("key", None).await.unwrap();
+    assert_eq!(survivor.member_list().await.unwrap().members().len(), 3);
+    for at in [0, 1] {
+        cluster.member(at).kill().unwrap();
+        std::fs::remove_dir_all(cluster.members()[at].data_dir()).unwrap();
+    }
+    for at in [0, 1] {
+        cluster.launch(at).unwrap();
+        let log = crate::recovery::data_loss::failure_log(&mut cluster, at).await;
+        crate::recovery::fatal_errors::assert_reason(&log, "this member would form a second cluster");
+    }
+}
+
 /// Restores a snapshot on one member after another, without first stopping the whole cluster, as runbooks for etcd
 /// describe. The first restored member must tolerate peers that still belong to the old cluster.
 #[tokio::test]

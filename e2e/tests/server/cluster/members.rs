@@ -237,8 +237,10 @@ async fn force_new_cluster_recovers_from_quorum_loss() {
     assert!(hashes.len() == 2 && hashes[0] == hashes[1], "{hashes:?}");
 }
 
+/// Every member keeps the flag: one has used it, and the others have joined with it on empty directories.
 #[tokio::test]
-async fn leftover_force_new_cluster_flag_is_ignored_after_member_add() {
+async fn leftover_force_new_cluster_flag_discards_no_writes_when_its_member_starts_first() {
+    const IGNORED: &str = "ignoring --force-new-cluster";
     let mut cluster = Cluster::builder(Flavour::Quorate, 2).start().await.unwrap();
     cluster.kill_all().unwrap();
     cluster.member(0).flag("--force-new-cluster");
@@ -248,15 +250,30 @@ async fn leftover_force_new_cluster_flag_is_ignored_after_member_add() {
     cluster.members()[0].client().await.unwrap().member_add([peer_url], None).await.unwrap();
     std::fs::remove_dir_all(cluster.members()[1].data_dir()).unwrap();
     cluster.member(1).flag("--initial-cluster-state=existing");
+    cluster.member(1).flag("--force-new-cluster");
     cluster.launch(1).unwrap();
     cluster.member(1).ready().await.unwrap();
+    crate::recovery::data_loss::wait_for_promotion(&mut cluster, 1, &Default::default()).await;
 
-    cluster.member(0).kill().unwrap();
+    let count = async |cluster: &mut Cluster, at: usize| {
+        cluster.member(at).ready().await.unwrap();
+        cluster.members()[at].client().await.unwrap().member_list().await.unwrap().members().len()
+    };
+    for (first, second) in [(0, 1), (1, 0)] {
+        cluster.kill_all().unwrap();
+        std::fs::remove_file(cluster.members()[first].log_file()).unwrap();
+        cluster.launch(first).unwrap();
+        cluster.member(first).running().unwrap().wait_for_log("restarting local member").await.unwrap();
+        cluster.launch(second).unwrap();
+        assert_eq!([count(&mut cluster, 0).await, count(&mut cluster, 1).await], [2, 2]);
+        assert!(cluster.member(first).running().unwrap().log().contains(IGNORED));
+    }
+
+    // The log line names the file whose deletion permits a second recovery.
+    cluster.kill_all().unwrap();
+    std::fs::remove_file(cluster.members()[0].data_dir().join("member/forced")).unwrap();
     cluster.launch(0).unwrap();
-    cluster.member(0).ready().await.unwrap();
-    let mut client = cluster.members()[0].client().await.unwrap();
-    assert_eq!(client.member_list().await.unwrap().members().len(), 2);
-    cluster.member(1).running().unwrap().check_running().unwrap();
+    assert_eq!(count(&mut cluster, 0).await, 1);
 }
 
 /// A removed member must always exit, whatever it was doing when it was removed.

@@ -10,7 +10,8 @@ use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Check};
 
 use crate::cluster::latency::{SLOW_BYTES_PER_SECOND, start_with_slow_joiner};
-use crate::recovery::data_loss::{put_many, wait_for_promotion};
+use crate::recovery::data_loss::{failure_log, put_many, wait_for_promotion};
+use crate::recovery::fatal_errors::assert_reason;
 use crate::recovery::full_disk::put_until_accepted;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,7 +62,13 @@ async fn force_new_cluster_in_partition(terms_ahead: u64) {
     for at in [1, 2] {
         let removed = cluster.member(at).running().unwrap();
         let status = removed.wait_for_exit().await.unwrap();
-        assert!(status.success() && removed.log().contains("permanently removed"), "{status}\n{}", removed.log());
+        assert!(removed.log().contains("permanently removed"), "{status}\n{}", removed.log());
+        if Flavour::under_test() == Flavour::Quorate {
+            // They have the only copies of two writes, so a restart must not report success either.
+            assert!(!status.success() && !removed.log().contains("must be removed"), "{status}\n{}", removed.log());
+            cluster.launch(at).unwrap();
+            assert_reason(&failure_log(&mut cluster, at).await, "may have acknowledged writes that the cluster lacks");
+        }
     }
     let mut client = cluster.members()[0].client().await.unwrap();
     client.put("minority 2", "", None).await.unwrap();

@@ -132,6 +132,16 @@ impl Database {
         Ok(self.get(Bucket::Cluster, TAKEOVER_KEY)?.is_some())
     }
 
+    /// Returns whether authentication is enabled or an alarm is raised.
+    pub fn restricts_requests(&self) -> Result<bool, Error> {
+        let mut restricts = self.get(Bucket::Auth, b"authEnabled")?.is_some_and(|enabled| enabled[..] == [1]);
+        self.for_each(Bucket::Alarm, |_, _| {
+            restricts = true;
+            Ok(())
+        })?;
+        Ok(restricts)
+    }
+
     /// Returns the users that have the root role.
     pub fn admins(&self) -> Result<BTreeSet<String>, Error> {
         let mut admins = BTreeSet::new();

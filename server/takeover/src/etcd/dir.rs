@@ -102,6 +102,11 @@ impl EtcdDir {
         self.v2_keys().next().is_none().then(|| MixedState { v2: self.at_applied.v2.clone(), ..MixedState::default() })
     }
 
+    /// Returns the last entry that Quorate wrote before a revert.
+    pub(crate) fn last_reverted(&self) -> Position {
+        self.at_applied.last_reverted
+    }
+
     /// Returns false for a restored snapshot on which etcd has never run: the first election starts term 2.
     pub fn has_run(&self) -> bool {
         self.state.term > 1

@@ -54,10 +54,10 @@ pub fn cut_everywhere<T>(
     }
 }
 
-/// Drops what differs between runs: RocksDB's files, and the content of `member/importing`.
+/// Drops what differs between runs: RocksDB's files.
 fn without_timestamps(image: &Image) -> Image {
     let kept = image.iter().filter(|(path, content)| content.is_none() || !has(path, "/store"));
-    kept.map(|(path, content)| (path.clone(), content.clone().filter(|_| !has(path, "/importing")))).collect()
+    kept.map(|(path, content)| (path.clone(), content.clone())).collect()
 }
 
 fn has(path: &Path, text: &str) -> bool {
