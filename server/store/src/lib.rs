@@ -33,7 +33,6 @@ mod options;
 mod partial;
 pub mod policy;
 pub mod repair;
-mod revision_times;
 mod shared;
 mod size;
 pub mod snapshot;

@@ -9,6 +9,7 @@ mod pages;
 pub(crate) mod read;
 pub(crate) mod reclaimable;
 pub(crate) mod revision_blocks;
+mod revision_times;
 pub mod row;
 mod span;
 mod txn;

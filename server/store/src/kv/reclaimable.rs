@@ -69,7 +69,7 @@ impl Store {
                 return None;
             }
             state.index.visit_rows(&range, |rows| {
-                add_history(&rows, revision, &mut groups);
+                add_history(&rows, state.compacted, revision, &mut groups);
                 visited += rows.count();
                 if visited < ROWS_PER_LOCK {
                     return ControlFlow::Continue(());
@@ -89,7 +89,7 @@ impl Store {
 }
 
 /// Adds each row of a key to the group of the first revision whose compaction removes it.
-fn add_history(rows: &KeyRows<'_>, newest: i64, groups: &mut BTreeMap<i64, u64>) {
+fn add_history(rows: &KeyRows<'_>, compacted: i64, newest: i64, groups: &mut BTreeMap<i64, u64>) {
     let mut replaced_at = None;
     for row in rows.newest_first(newest) {
         let removed_at = match row {
@@ -97,7 +97,8 @@ fn add_history(rows: &KeyRows<'_>, newest: i64, groups: &mut BTreeMap<i64, u64>)
             // A tombstone outlasts the compaction at its own revision.
             Row::Tombstone(at) => (at.main < newest).then(|| at.main + 1),
         };
-        if let Some(revision) = removed_at {
+        // Imported data may have rows that a finished compaction has missed. No later one is sure to remove them.
+        if let Some(revision) = removed_at.filter(|revision| *revision > compacted) {
             *groups.entry(round_up(revision, newest)).or_default() += stored_bytes(rows.key, row);
         }
         replaced_at = Some(row.at().main);
