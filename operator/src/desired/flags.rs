@@ -43,6 +43,7 @@ pub fn for_member(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, pa
     if params.has_peer_certificates {
         flags.extend(certificates("peer-", PEER_TLS_VOLUME));
         flags.push(("peer-client-cert-auth", "true".to_owned()));
+        flags.extend(super::auth::required_peer_san(cluster).map(|san| ("peer-cert-allowed-hostname", san)));
     }
     let settings = &cluster.spec.etcd;
     let compaction = settings.auto_compaction.as_ref();
