@@ -90,23 +90,29 @@ metrics:
   # Port of /livez, /readyz and /metrics.
   port: 8080
   podMonitor:
-    # Creates a PodMonitor. Requires the Prometheus Operator's CRDs.
-    enabled: false
+    # Creates a PodMonitor for the operator, which creates one for each cluster. `auto` does so if the Prometheus
+    # Operator's CRDs exist.
+    enabled: auto
+    # Labels of all these PodMonitors. If empty, the chart looks up those that your Prometheus selects.
     labels: {}
     interval: ""
   rules:
-    # Creates a PrometheusRule with alerts. Requires the Prometheus Operator's CRDs.
-    enabled: false
+    # Creates a PrometheusRule with alerts. `auto` does so along with the PodMonitors.
+    enabled: auto
+    # If empty, the chart looks up the labels that your Prometheus selects.
     labels: {}
     # QuorateBackupTooOld fires when a schedule's last successful backup is older than this. Set it above twice the
     # backup interval to tolerate one failed backup.
     backupAgeSeconds: 93600
+    # QuorateCertificateExpiring fires this long before a certificate expires. Set it below the time that is left when
+    # your certificates are renewed.
+    certificateExpirySeconds: 1209600
     # The URL of your copy of the manual or the repository, up to /docs/. With it, each alert gets a runbook_url.
     runbooks: ""
   dashboards:
     # Creates a ConfigMap for each file in files/dashboards/. The Grafana sidecar of kube-prometheus-stack discovers
-    # them by the label below.
-    enabled: false
+    # them by the label below. `auto` does so along with the PodMonitors.
+    enabled: auto
     labels:
       grafana_dashboard: "1"
     annotations: {}

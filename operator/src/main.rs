@@ -77,6 +77,13 @@ struct Run {
     /// pauses these updates.
     #[arg(long, env = "QUORATE_UPDATES_AT_ONCE", value_name = "NUMBER", default_value_t = 5)]
     updates_at_once: usize,
+    /// Creates a PodMonitor for every cluster, if the Prometheus operator is installed. If false, only for clusters
+    /// with `spec.monitoring.podMonitor`.
+    #[arg(long, env = "QUORATE_POD_MONITORS", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    pod_monitors: bool,
+    /// Labels of the PodMonitors whose cluster gives none, to match Prometheus's `podMonitorSelector`.
+    #[arg(long, env = "QUORATE_POD_MONITOR_LABELS", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    pod_monitor_labels: Vec<(String, String)>,
     /// Minimum log level.
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL", value_enum, default_value = "info")]
     log_level: log::Level,
@@ -92,6 +99,10 @@ struct Run {
     /// Unique name of this replica. Defaults to the host name.
     #[arg(long, env = "POD_NAME", value_name = "NAME")]
     identity: Option<String>,
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("write a label as KEY=VALUE")
 }
 
 fn main() -> ExitCode {
@@ -147,6 +158,7 @@ fn run(arguments: Run) -> Result<(), Box<dyn std::error::Error>> {
                 assigns_ids: arguments.platform_assigns_ids.explicit(),
                 pull_secrets: arguments.pull_secrets,
                 proxy: proxy(arguments.https_proxy, arguments.http_proxy, arguments.no_proxy),
+                pod_monitor_labels: arguments.pod_monitors.then(|| arguments.pod_monitor_labels.into_iter().collect()),
             },
             updates_at_once: arguments.updates_at_once,
             identity,

@@ -25,7 +25,7 @@ use crate::desired::platform::Platform;
 use crate::events::EventPublisher;
 use crate::kubernetes::api_client::Clients;
 use crate::kubernetes::unwatched::Unwatched;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Resources};
 use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::SecretCache;
 use crate::ownership::Installation;
@@ -257,6 +257,7 @@ fn new_context(
     schedules: Store<EtcdBackupSchedule>,
     metrics: Arc<Metrics>,
 ) -> Context {
+    metrics.export(Resources { clusters: clusters.clone(), schedules: schedules.clone(), caches: caches.clone() });
     Context {
         events: EventPublisher::new(client.clone(), &settings.identity),
         client,

@@ -1,4 +1,4 @@
-{{- if (.Values.metrics.dashboards).enabled }}
+{{- if include "operator.monitors" (list . (.Values.metrics.dashboards).enabled "PodMonitor") }}
 {{- range $path, $_ := .Files.Glob "files/dashboards/*.json" }}
 ---
 apiVersion: v1

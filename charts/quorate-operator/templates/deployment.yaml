@@ -72,6 +72,9 @@ spec:
             - --platform-assigns-ids={{ . }}
             {{- end }}
             {{- end }}
+            {{- with include "operator.monitorFlags" . | trim }}
+            {{- . | nindent 12 }}
+            {{- end }}
             {{- with .Values.watchNamespace }}
             - --namespace={{ . }}
             {{- end }}

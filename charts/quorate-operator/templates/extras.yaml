@@ -10,18 +10,14 @@ spec:
   selector:
     matchLabels: {{- include "operator.selector" . | nindent 6 }}
 {{- end }}
-{{- if .Values.metrics.podMonitor.enabled }}
+{{- if include "operator.monitors" (list . .Values.metrics.podMonitor.enabled "PodMonitor") }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "operator.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "operator.labels" . | nindent 4 }}
-    {{- with .Values.metrics.podMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "operator.monitorLabels" (list . .Values.metrics.podMonitor.labels "podMonitorSelector") | nindent 4 }}
 spec:
   selector:
     matchLabels: {{- include "operator.selector" . | nindent 6 }}
@@ -30,9 +26,6 @@ spec:
       path: /metrics
       # Keeps each cluster's `namespace` label instead of overwriting it with the operator's.
       honorLabels: true
-      # Users' rules may rely on `exported_namespace`, which Prometheus sets only without `honorLabels`.
-      metricRelabelings:
-        - {sourceLabels: [cluster, namespace], regex: ".+;(.+)", targetLabel: exported_namespace}
       {{- with .Values.metrics.podMonitor.interval }}
       interval: {{ . }}
       {{- end }}

@@ -1,6 +1,7 @@
 //! Tests the operator on a real Kubernetes cluster. Needs root.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
+mod alerts;
 mod auth;
 mod control_plane;
 mod controller;

@@ -51,7 +51,7 @@ async fn follow_released_urls(browser: &Browser, site: &Path) {
     server.wait_for_log("Serving HTTP").await.unwrap();
     let docs = format!("http://127.0.0.1:{}/docs", port.number());
 
-    for anchor in ["quoratebackupgap", "lost-quorum"] {
+    for anchor in ["quoratebackupgap", "quorateclusterunavailable"] {
         browser.open(&format!("{docs}/operator/runbooks.md#{anchor}")).await.unwrap();
         browser.wait_for_text("Operator runbooks").await.unwrap();
         assert_eq!(browser.run("return document.querySelector(':target').id").await.unwrap(), anchor);

@@ -1,5 +1,7 @@
 //! The cluster's PodMonitor. Its CRD exists only if the Prometheus operator is installed.
 
+use std::collections::BTreeMap;
+
 use kube::ResourceExt;
 use kube::api::{ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
@@ -19,6 +21,22 @@ pub fn api_resource() -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "PodMonitor"))
 }
 
+/// Returns the settings of the cluster's PodMonitor, if it gets one. `default_labels` is `None` if only clusters that
+/// ask for one do.
+pub fn settings(cluster: &EtcdCluster, default_labels: Option<&BTreeMap<String, String>>) -> Option<PodMonitor> {
+    // The only clusters that the operator creates are those of restore drills.
+    let by_default = || (default_labels.is_some() && !is_from_operator(cluster)).then(PodMonitor::default);
+    let mut settings = cluster.spec.monitoring.pod_monitor.clone().or_else(by_default)?;
+    if settings.labels.is_empty() {
+        settings.labels = default_labels.cloned().unwrap_or_default();
+    }
+    Some(settings)
+}
+
+pub fn is_from_operator(object: &impl ResourceExt) -> bool {
+    object.labels().get(label::MANAGED_BY.0).is_some_and(|by| by == label::MANAGED_BY.1)
+}
+
 /// Returns a PodMonitor that scrapes each member's plaintext metrics port.
 ///
 /// etcd's alerting rules aggregate `up` without `instance` and `pod`. A per-member target label would make each member
@@ -32,10 +50,9 @@ pub fn pod_monitor(cluster: &EtcdCluster, settings: &PodMonitor) -> DynamicObjec
     if let Some(interval) = &settings.interval {
         endpoint["interval"] = json!(interval);
     }
-    if let Some(job) = &settings.job {
-        endpoint["relabelings"] = json!([{"targetLabel": "job", "replacement": job}]);
-    }
-    let job = settings.job.clone().unwrap_or_else(|| format!("{}/{name}", cluster.namespace().unwrap_or_default()));
+    let default_job = || format!("{ETCD_JOB_MARKER}/{}/{name}", cluster.namespace().unwrap_or_default());
+    let job = settings.job.clone().unwrap_or_else(default_job);
+    endpoint["relabelings"] = json!([{"targetLabel": "job", "replacement": job}]);
     let mut target_labels = vec![label::MEMBER, label::CLUSTER];
     if job.contains(ETCD_JOB_MARKER) {
         target_labels.retain(|one| *one != label::MEMBER);

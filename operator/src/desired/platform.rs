@@ -1,5 +1,7 @@
 //! Operator-wide pod settings: OpenShift UIDs, pull secrets, HTTP proxies and registry mirrors.
 
+use std::collections::BTreeMap;
+
 use clap::ValueEnum;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
@@ -43,6 +45,8 @@ pub struct Platform {
     pub pull_secrets: Vec<String>,
     /// Proxy variables for backup containers, from [`proxy`].
     pub proxy: Vec<EnvVar>,
+    /// Default labels of the members' PodMonitors. With `None`, a cluster gets one only if its spec asks for it.
+    pub pod_monitor_labels: Option<BTreeMap<String, String>>,
 }
 
 /// Returns `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or nothing if no proxy is set.

@@ -1,8 +1,8 @@
-//! Renders etcd's alerting rules and dashboard, and provides promtool, which evaluates the rules.
+//! Renders etcd's alerting rules and dashboard, and provides Prometheus and promtool, which evaluate rules.
 //!
 //! The files are rendered on every run, which takes less than a second, from the same etcd module as the tests' tools.
-//! promtool is extracted from Debian's package: building it from its module takes minutes, and installing the package
-//! would start a Prometheus server.
+//! Both programs are extracted from Debian's package: building them takes minutes, and installing the package would
+//! start a Prometheus server.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ use crate::run::{self, Failure};
 const PARTS: [(&str, &str); 2] =
     [("prometheusAlerts", "etcd-rules.json"), ("grafanaDashboards", "etcd-dashboard.json")];
 
-/// Writes the rendered files to `bin/tools/`, and links promtool there.
+/// Writes the rendered files to `bin/tools/`, and links the programs there.
 pub fn build(paths: &Paths) -> Result<(), Failure> {
     let mixin = module(paths)?.join("contrib/mixin");
     for (field, file) in PARTS {
@@ -27,7 +27,7 @@ pub fn build(paths: &Paths) -> Result<(), Failure> {
         std::fs::write(&new, rendered).map_err(Failure::io(format!("writing {}", new.display())))?;
         std::fs::rename(&new, &target).map_err(Failure::io(format!("writing {}", target.display())))?;
     }
-    run::link(&promtool(paths)?, &paths.tools(), "promtool")
+    ["prometheus", "promtool"].into_iter().try_for_each(|name| run::link(&program(paths, name)?, &paths.tools(), name))
 }
 
 /// Returns the directory of etcd's module, in the version that `e2e/tools/etcd-tools` pins.
@@ -39,12 +39,12 @@ fn module(paths: &Paths) -> Result<PathBuf, Failure> {
     dir.map(PathBuf::from).ok_or_else(|| Failure(format!("go reports no directory for etcd's module: {stdout}")))
 }
 
-/// Returns the path of the promtool in `PATH`. If there is no such binary, returns the one in the cache, which is
+/// Returns the path of a program in `PATH`. If there is no such binary, returns the one in the cache, which is
 /// extracted if missing.
-fn promtool(paths: &Paths) -> Result<PathBuf, Failure> {
+fn program(paths: &Paths, name: &str) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    if let Some(own) = std::env::split_paths(&path).map(|dir| dir.join("promtool")).find(|file| file.is_file()) {
+    if let Some(own) = std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file()) {
         return Ok(own);
     }
-    Ok(debian::unpack(paths, &["prometheus"])?.join("promtool"))
+    Ok(debian::unpack(paths, &["prometheus"])?.join(name))
 }

@@ -64,6 +64,7 @@ fn assert_firing(deadlines: &BTreeMap<String, (String, i64)>, at: i64, firing: &
     let dir = tempfile::tempdir().unwrap();
     let mut helm = Command::new(tool("helm").unwrap());
     helm.arg("template").arg(repository().join("charts/quorate-operator"));
+    helm.arg("--set=registry.mirror=registry.example");
     helm.args(["--kube-version=1.36", "--set=metrics.rules.enabled=true", "--show-only=templates/rules.yaml"]);
     let rule = String::from_utf8(helm.output().unwrap().stdout).unwrap();
     let groups = rule.split_once("\nspec:\n").unwrap().1.lines().map(|line| line.get(2..).unwrap_or_default());

@@ -27,7 +27,7 @@ pub(super) fn helm(arguments: &[&str]) -> Result<String, String> {
 }
 
 /// Renders a chart with a registry and these values.
-pub(super) fn template(name: &str, values: &[&str]) -> Result<String, String> {
+pub(crate) fn template(name: &str, values: &[&str]) -> Result<String, String> {
     let chart = chart(name);
     let mut arguments = vec!["template", "release", &chart, "--kube-version", "1.36", "--namespace", "here"];
     match name {
@@ -110,7 +110,9 @@ fn operator_chart_renders_each_value() {
         ("metrics.port=9090", "--listen-address=0.0.0.0:9090"),
         ("metrics.podMonitor.enabled=true", "kind: PodMonitor"),
         ("metrics.podMonitor.enabled=true", "honorLabels: true"),
-        ("metrics.podMonitor.enabled=true", "targetLabel: exported_namespace"),
+        ("metrics.podMonitor.enabled=false", "--pod-monitors=false"),
+        ("metrics.podMonitor.labels.release=stack", "--pod-monitor-labels=release=stack"),
+        ("metrics.rules.enabled=true,metrics.rules.certificateExpirySeconds=7200", "< 7200"),
         ("platformAssignsIds=true", "--platform-assigns-ids=true"),
         ("platformAssignsIds=false", "--platform-assigns-ids=false"),
         ("metrics.rules.enabled=true", "kind: PrometheusRule"),
@@ -156,6 +158,21 @@ fn operator_chart_omits_disabled_parts() {
     let digest = format!("sha256:{}", "0".repeat(64));
     let pinned = template("quorate-operator", &[&format!("image.digest={digest}")]).unwrap();
     assert!(pinned.contains(&format!("image: registry.test/quorate/quorate-operator@{digest}")), "{pinned}");
+}
+
+#[test]
+fn operator_chart_monitors_where_the_prometheus_operator_is_installed() {
+    let (chart, kinds) = (chart("quorate-operator"), ["PodMonitor", "PrometheusRule"]);
+    let crds = kinds.map(|kind| format!("--api-versions=monitoring.coreos.com/v1/{kind}"));
+    for (value, expected) in [
+        ("replicas=2", [true, true]),
+        ("metrics.rules.enabled=false", [true, false]),
+        ("metrics.podMonitor.enabled=false", [false, false]),
+    ] {
+        let values = format!("--set=registry.mirror=registry.test,{value}");
+        let rendered = helm(&["template", &chart, "--kube-version=1.36", &crds[0], &crds[1], &values]).unwrap();
+        assert_eq!(kinds.map(|kind| rendered.contains(&format!("\nkind: {kind}\n"))), expected, "{value}");
+    }
 }
 
 #[test]

@@ -101,7 +101,8 @@ pub enum Eviction {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Monitoring {
-    /// PodMonitor for the Prometheus operator. It is created only if that operator is installed.
+    /// Settings of the PodMonitor. Every cluster gets one if the Prometheus operator is installed. If the chart's
+    /// `metrics.podMonitor.enabled` is false, only clusters with this field do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_monitor: Option<PodMonitor>,
 }
@@ -110,7 +111,8 @@ pub struct Monitoring {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PodMonitor {
-    /// Labels of the PodMonitor, to match Prometheus's `podMonitorSelector`.
+    /// Labels of the PodMonitor, to match Prometheus's `podMonitorSelector`. Defaults to those of the operator's own
+    /// PodMonitor.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 
@@ -119,8 +121,8 @@ pub struct PodMonitor {
     #[schemars(regex(pattern = r"^([0-9]+(ms|s|m|h))+$"), length(max = 16))]
     pub interval: Option<String>,
 
-    /// Value of the `job` label. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only
-    /// jobs whose names contain `etcd`.
+    /// Value of the `job` label. Defaults to `etcd/NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find
+    /// only jobs whose names contain `etcd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub job: Option<String>,

@@ -1,7 +1,10 @@
 //! Metrics of the operator. docs/operator/metrics.md describes them for users.
 
+mod resources;
+
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use kube::ResourceExt;
@@ -13,6 +16,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
+pub use self::resources::Resources;
+use self::resources::{StatusGauges, plain};
 use crate::crd::backup::Phase;
 use crate::crd::maintenance::UpdatePhase;
 use crate::crd::rehearsal::RehearsalPhase;
@@ -52,6 +57,8 @@ pub struct Metrics {
     clusters: ClusterGauges,
     backups: Family<BackupLabels, Counter>,
     schedules: ScheduleGauges,
+    statuses: StatusGauges,
+    resources: OnceLock<Resources>,
 }
 
 /// Name, help and values of a gauge.
@@ -168,6 +175,8 @@ impl Default for Metrics {
             clusters: ClusterGauges::default(),
             backups: Family::default(),
             schedules: ScheduleGauges::default(),
+            statuses: StatusGauges::default(),
+            resources: OnceLock::new(),
         };
         let mut registry = Registry::with_prefix("quorate_operator");
         registry.register("reconciles", "Reconciles of clusters, by result: ok or error", metrics.reconciles.clone());
@@ -192,12 +201,18 @@ impl Default for Metrics {
         for (name, help, family) in metrics.schedules.all() {
             registry.register(name, help, family.clone());
         }
+        metrics.statuses.register(&mut registry);
         *metrics.registry.lock() = registry;
         metrics
     }
 }
 
 impl Metrics {
+    /// Exports the statuses of these resources from now on.
+    pub fn export(&self, resources: Resources) {
+        self.resources.get_or_init(|| resources);
+    }
+
     pub fn record_reconcile(&self, is_ok: bool, took: Duration) {
         self.reconciles.get_or_create(&Outcome { result: result_label(is_ok) }).inc();
         self.duration.observe(took.as_secs_f64());
@@ -246,7 +261,7 @@ impl Metrics {
             Some(Phase::Pending | Phase::Running) | None => return,
         };
         if status.phase != before {
-            let cluster = backup.spec.cluster_name.clone();
+            let cluster = plain(&backup.spec.cluster_name);
             let labels = BackupLabels { namespace: backup.namespace().unwrap_or_default(), cluster, result };
             self.backups.get_or_create(&labels).inc();
         }
@@ -261,7 +276,7 @@ impl Metrics {
     ) {
         let labels = ScheduleLabels {
             namespace: schedule.namespace().unwrap_or_default(),
-            cluster: schedule.spec.cluster_name.clone(),
+            cluster: plain(&schedule.spec.cluster_name),
             schedule: schedule.name_any(),
         };
         let gauges = &self.schedules;
@@ -301,8 +316,11 @@ impl Metrics {
 
     /// Returns the metrics in the OpenMetrics text format.
     pub fn encode(&self) -> Result<String, std::fmt::Error> {
-        let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &self.registry.lock())?;
+        let (mut text, registry) = (String::new(), self.registry.lock());
+        if let Some(resources) = self.resources.get() {
+            self.statuses.refresh(resources);
+        }
+        prometheus_client::encoding::text::encode(&mut text, &registry)?;
         Ok(text)
     }
 }
@@ -340,6 +358,12 @@ mod tests {
         metrics.record_step("Intend", true);
         metrics.record_cluster(&cluster, &EtcdClusterStatus::default());
         let time = "2026-11-28T05:00:00Z";
+        let status = json!({
+            "conditions": [{"type": "Ready", "status": "False", "reason": "a\"b", "message": "", "lastTransitionTime": time}],
+            "certificates": [{"secret": "s", "notAfter": time, "authorities": []}],
+            "lastCorruption": {"member": "m", "time": time, "message": ""},
+        });
+        metrics.statuses.add_cluster(&EtcdCluster { status: serde_json::from_value(status).unwrap(), ..cluster });
         let schedule = json!({"clusterName": "a", "schedule": "0 0 * * *", "store": {"s3": {"bucket": "c"}}});
         let schedule = EtcdBackupSchedule::new("s", serde_json::from_value(schedule).unwrap());
         let status = json!({
@@ -354,6 +378,7 @@ mod tests {
             Some(&recorded),
         );
         let text = metrics.encode().unwrap();
+        assert!(text.contains(r#"name="a",cluster="a",condition="Ready",status="False",reason="ab"} 1"#), "{text}");
         let read = |file: &str| std::fs::read_to_string(format!("../charts/quorate-operator/{file}")).unwrap();
         let (rules, dashboard) = (&read("templates/rules.yaml"), &read("files/dashboards/clusters.json"));
         assert!(serde_json::from_str::<serde_json::Value>(dashboard).is_ok());
