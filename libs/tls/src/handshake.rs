@@ -161,6 +161,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn key_exchange_is_post_quantum() {
+        let dir = tempfile::tempdir().unwrap();
+        let [own, _] = pairs(&dir);
+        let (connector, acceptor, (near, far)) = (connector(&own, None), acceptor(&own, None), duplex(16 << 10));
+        let (connected, _accepted) = tokio::join!(connector.connect("member.test", near), acceptor.accept(far));
+        let group = connected.unwrap().get_ref().1.negotiated_key_exchange_group().map(|group| group.name());
+        assert_eq!(group, Some(rustls::NamedGroup::X25519MLKEM768));
+    }
+
+    #[tokio::test]
     async fn untrusted_server_certificate_is_explained_on_both_sides() {
         let dir = tempfile::tempdir().unwrap();
         let [own, other] = pairs(&dir);

@@ -14,10 +14,11 @@ use super::Error;
 /// Prefix of a PEM block's last line.
 const END_MARKER: &[u8] = b"-----END ";
 
-/// Returns the paths of `cert.pem` and `key.pem` in a directory. If one of them is missing or incomplete, creates both.
+/// Returns the paths of `cert.pem` and `key.pem` in a directory. Creates both if one of them is missing or
+/// incomplete, or if a generated certificate has expired.
 pub fn ensure_key_pair(dir: &Path, hosts: &[String], years: u32) -> Result<(PathBuf, PathBuf), Error> {
     let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
-    if is_complete(&cert) && is_complete(&key) {
+    if is_complete(&cert) && is_complete(&key) && !has_expired(&cert) {
         return Ok((cert, key));
     }
     let mut names = hosts.to_vec();
@@ -55,6 +56,17 @@ fn is_complete(path: &Path) -> bool {
         Ok(text) => text.windows(END_MARKER.len()).any(|part| part == END_MARKER),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
+}
+
+/// Returns false for a certificate that wasn't generated here or by etcd.
+fn has_expired(path: &Path) -> bool {
+    let chain = crate::pem::certificates(path).unwrap_or_default();
+    let parsed = chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    parsed.is_some_and(|(_, certificate)| {
+        let is_generated =
+            [certificate.subject(), certificate.issuer()].iter().all(|name| name.to_string() == "O=etcd");
+        is_generated && certificate.validity().not_after.to_datetime() <= OffsetDateTime::now_utc()
+    })
 }
 
 /// Atomically writes and fsyncs a file in `dir`, with mode 0600.
@@ -118,6 +130,14 @@ mod tests {
         fs::write(&key, own).unwrap();
         generate();
         assert_eq!(fs::read_to_string(&key).unwrap(), own);
+    }
+
+    #[test]
+    fn expired_certificate_is_regenerated() {
+        let dir = tempfile::tempdir().unwrap();
+        let [expired, renewed, kept] =
+            [0, 1, 1].map(|years| fs::read(ensure_key_pair(dir.path(), &["a".to_owned()], years).unwrap().0).unwrap());
+        assert!(expired != renewed && renewed == kept);
     }
 
     #[test]
