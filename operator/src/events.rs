@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::crd::condition::{self, Reason};
 use crate::crd::maintenance::{UpdatePhase, UpdateStatus};
 use crate::crd::member::Leaves;
-use crate::crd::status::Phase;
+use crate::crd::status::{Incident, Phase};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus, EtcdMember};
 use crate::observe::World;
 use crate::observe::world::AuthOutcome;
@@ -56,6 +56,7 @@ pub fn for_decision(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClus
             format!("the update of the operator's defaults has failed, and no other cluster will start it: {why}");
         events.push(event(EventType::Warning, "UpdateFailed", "Observe", &note, None));
     }
+    events.extend(for_risks(cluster, &before, after));
     for member in &after.members {
         let Some(blocker) = &member.message else { continue };
         let reason_of = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
@@ -70,9 +71,29 @@ pub fn for_decision(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClus
     events
 }
 
+/// Returns warnings about new corruption, a new OOM kill, and a quorum that has come to depend on one node.
+fn for_risks(cluster: &EtcdCluster, before: &EtcdClusterStatus, after: &EtcdClusterStatus) -> Vec<Event> {
+    let mut events = Vec::new();
+    for (reason, known, incident) in [
+        ("DataCorrupt", &before.last_corruption, &after.last_corruption),
+        ("OOMKilled", &before.last_oom_kill, &after.last_oom_kill),
+    ] {
+        if let Some(Incident { member, message, .. }) = incident.as_ref().filter(|_| incident != known) {
+            let (note, about) = (format!("{member}: {message}"), Some(reference(cluster, member)));
+            events.push(event(EventType::Warning, reason, "Observe", &note, about));
+        }
+    }
+    let reason = Reason::QuorumOnOneNode.text();
+    let find = |status: &EtcdClusterStatus| status.conditions.iter().find(|one| one.reason == reason).cloned();
+    if let (None, Some(condition)) = (find(before), find(after)) {
+        events.push(event(EventType::Warning, reason, "Observe", &condition.message, None));
+    }
+    events
+}
+
 /// Returns a warning event for each newly detected likely misconfiguration.
-pub fn for_warnings(world: &World, decision: &Decision) -> Vec<Event> {
-    let found = warnings::find(world, decision).into_iter();
+pub fn for_warnings(world: &World) -> Vec<Event> {
+    let found = warnings::find(world).into_iter();
     found.map(|(reason, note)| event(EventType::Warning, reason, "Observe", &note, None)).collect()
 }
 

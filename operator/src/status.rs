@@ -17,7 +17,7 @@ use crate::plan::readiness::{self, Readiness};
 use crate::plan::recovery::{from_pvcs, join, migrate, quorum_loss, restore};
 use crate::plan::rollout::{takeover, update, version};
 use crate::plan::storage::volume;
-use crate::plan::{self, Decision};
+use crate::plan::{self, Decision, incident, placement};
 use crate::quorum_size::quorum_size;
 
 /// Returns the status after a decision. Timestamps change only with their condition or step, so that a converged
@@ -69,10 +69,10 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
         maintenance: maintenance(decision, &before, world.now),
         update: update::status(world, decision),
         recovery: recovery(world, before.recovery.as_ref()),
-        last_corruption: before.last_corruption.clone(),
-        last_replacement: before.last_replacement.clone(),
-        last_oom_kill: before.last_oom_kill.clone(),
-        placement: before.placement.clone(),
+        last_corruption: incident::last_corruption(world, &before),
+        last_replacement: incident::last_replacement(world, decision, &before),
+        last_oom_kill: incident::last_oom_kill(world, &before),
+        placement: placement::status(world),
         auth: world.auth.as_ref().map(|auth| auth.status.clone()).or_else(|| before.auth.clone()),
         policy: before.policy.clone(),
         step: step(decision, &before, world.now),
@@ -131,7 +131,7 @@ fn member_status(
         database_size: endpoint.map(|endpoint| rounded(endpoint.database_bytes)),
         defragmented: defragmented(&member.name(), decision, before, now),
         lag: entry.and_then(|entry| lag(view?, entry.id)),
-        node: member.pod.as_ref().and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
+        node: member.pod.as_ref().and_then(pod::node).map(str::to_owned),
         message: member.blocked_reason(now),
     }
 }
@@ -195,7 +195,6 @@ fn conditions(
     before: &EtcdClusterStatus,
 ) -> Vec<Condition> {
     let summary = &decision.summary;
-    let (ready, voters) = view.map_or((0, 0), |view| (view.ready_voters().len(), view.voters().count()));
     // The cluster is available only if the client Service has an endpoint, which takes a ready pod. During a restore,
     // the first new member doesn't count until it has joined.
     let serving = world.members.iter().filter(|member| !restore::is_provisional(member));
@@ -208,24 +207,21 @@ fn conditions(
     let own = view.map_or(0, |view| world.local_voters(view).filter(|entry| view.is_ready(entry.id)).count());
     let lacks_members = world.desired_replicas() > 0 && own < world.desired_replicas();
     let alarm = matches!(summary.reason, Reason::NoSpace | Reason::Corrupt | Reason::VolumesLeaving);
-    let tolerates_failure = ready > quorum_size(voters);
     let changing = matches!(summary.phase, Phase::Forming | Phase::Changing);
-    let spare_reason = match (tolerates_failure, voters) {
-        (true, _) => Reason::AsWanted,
-        (false, 1) => Reason::SingleMember,
-        (false, _) => Reason::NoSpareMember,
-    };
     let serving_reason = match summary.reason {
         _ if serves => Reason::AsWanted,
         Reason::AsWanted => Reason::MembersMissing,
         reason => reason,
     };
-    let degraded_reason = match (lacks_members, alarm) {
-        (true, _) => Reason::MembersMissing,
-        (false, true) => summary.reason,
-        (false, false) => Reason::AsWanted,
-    };
     let message = summary.message.as_str();
+    let (spare_reason, spare_message) = quorum_health(world, view, message);
+    let (data_reason, data_message) = data_integrity(world);
+    let (degraded_reason, degraded_message) = match spare_reason {
+        _ if lacks_members => (Reason::MembersMissing, message),
+        _ if alarm => (summary.reason, message),
+        Reason::QuorumOnOneNode => (spare_reason, spare_message.as_str()),
+        _ => (Reason::AsWanted, message),
+    };
     let (tls, tls_reason, tls_message) = tls_condition(world);
     let auth = auth_condition(world, before);
     let auth =
@@ -233,8 +229,9 @@ fn conditions(
     let mut conditions: Vec<Condition> = [
         (condition::AVAILABLE, serves, serving_reason, message),
         (condition::PROGRESSING, changing, summary.reason, message),
-        (condition::DEGRADED, lacks_members || alarm, degraded_reason, message),
-        (condition::QUORUM_HEALTHY, tolerates_failure, spare_reason, message),
+        (condition::DEGRADED, degraded_reason != Reason::AsWanted, degraded_reason, degraded_message),
+        (condition::QUORUM_HEALTHY, spare_reason == Reason::AsWanted, spare_reason, &spare_message),
+        (condition::DATA_INTACT, data_reason == Reason::AsWanted, data_reason, &data_message),
         (condition::TLS_READY, tls, tls_reason, &tls_message),
     ]
     .into_iter()
@@ -254,6 +251,24 @@ fn conditions(
     let readiness = readiness_conditions(world, decision, &conditions, &before.conditions);
     conditions.extend(readiness);
     conditions
+}
+
+/// Returns the reason and message of `QuorumHealthy`.
+fn quorum_health(world: &World, view: Option<&ClusterView>, summary: &str) -> (Reason, String) {
+    let (ready, voters) = view.map_or((0, 0), |view| (view.ready_voters().len(), view.voters().count()));
+    if ready <= quorum_size(voters) {
+        return (if voters == 1 { Reason::SingleMember } else { Reason::NoSpareMember }, summary.to_owned());
+    }
+    placement::problem(world)
+        .map_or_else(|| (Reason::AsWanted, summary.to_owned()), |why| (Reason::QuorumOnOneNode, why))
+}
+
+/// Returns the reason and message of `DataIntact`.
+fn data_integrity(world: &World) -> (Reason, String) {
+    match incident::corrupt_members(world).as_slice() {
+        [] => (Reason::AsWanted, "no member reports corrupt or incomplete data".to_owned()),
+        corrupt => (Reason::Corrupt, incident::describe(corrupt)),
+    }
 }
 
 /// Returns the `Ready` and `Stalled` conditions. `others` are the cluster's other conditions.

@@ -241,8 +241,7 @@ pub async fn deleted_objects_are_recreated_or_reported(env: &mut OperatorEnv) {
     velero::until_all_have_owners(namespace).await;
     assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "greeting\nhello\n");
 
-    // Deletes the cluster during a change. A new cluster with the same name must start empty, but the old PVCs are
-    // kept.
+    // Deletes the cluster during a change. A new cluster with the same name must start from the PVCs.
     env.patch_spec("sample", json!({"replicas": 5})).await.unwrap();
     env.until("sample", "a fourth member", |status| status["members"].as_array().is_some_and(|all| all.len() > 3))
         .await
@@ -259,6 +258,6 @@ pub async fn deleted_objects_are_recreated_or_reported(env: &mut OperatorEnv) {
     assert!(volumes["items"].as_array().unwrap().len() >= 3, "{volumes:#}");
     env.apply(THREE).await.unwrap();
     env.wait_running("sample", 3).await.unwrap();
-    assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "");
+    assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "greeting\nhello\n");
     kstatus.check(&[("EtcdCluster", "Degraded"), ("EtcdCluster", "Unavailable")]).await;
 }

@@ -83,13 +83,11 @@ fn role(cluster: &Value, role: &str) -> (String, String) {
     (member["name"].as_str().unwrap().to_owned(), member["node"].as_str().unwrap().to_owned())
 }
 
-/// Returns a member that shares its node with no other, and the name of the node. If the node had two of three members,
-/// its loss would also be the loss of the quorum.
-fn sole_member_on_node(cluster: &Value) -> (String, String) {
-    let members = cluster["status"]["members"].as_array().unwrap();
-    let shares = |one: &Value| members.iter().filter(|other| other["node"] == one["node"]).count() > 1;
-    let member = members.iter().find(|member| !shares(member)).unwrap();
-    (member["name"].as_str().unwrap().to_owned(), member["node"].as_str().unwrap().to_owned())
+/// Waits until the successor of a member waits for a node of its own.
+async fn wait_for_pending_successor(env: &mut OperatorEnv, replaced: &str) {
+    env.wait_deleted(&format!("/apis/quorate.io/v1alpha1/namespaces/default/etcdmembers/{replaced}")).await.unwrap();
+    let waits = |status: &Value| status["message"].as_str().is_some_and(|message| message.contains("add a node"));
+    env.until("sample", "a member that waits for a node", waits).await.unwrap();
 }
 
 /// Prints the duration of each part of a long test.
@@ -128,9 +126,9 @@ async fn inject_member_faults(env: &mut OperatorEnv, stopwatch: &mut Stopwatch, 
     let drain = ["drain", &node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=100s"];
     env.kubernetes.kubectl(&drain).await.unwrap().success().unwrap();
     crash_operator(env).await;
-    env.wait_deleted(&format!("/apis/quorate.io/v1alpha1/namespaces/default/etcdmembers/{drained}")).await.unwrap();
-    let cluster = env.wait_running("sample", 3).await.unwrap();
+    wait_for_pending_successor(env, &drained).await;
     env.kubernetes.kubectl(&["uncordon", &node]).await.unwrap().success().unwrap();
+    let cluster = env.wait_running("sample", 3).await.unwrap();
     stopwatch.lap("a node drained");
     cluster
 }
@@ -200,23 +198,27 @@ async fn rotate_ca(env: &mut OperatorEnv, cluster: &Value) -> Value {
 
 /// Partitions or powers off a member's node. The member must be replaced.
 async fn lose_node(env: &mut OperatorEnv, stopwatch: &mut Stopwatch, flavour: Flavour, cluster: &Value) {
-    let (gone, node) = sole_member_on_node(cluster);
+    let (gone, node) = role(cluster, "Follower");
     let number = node.trim_start_matches(|letter: char| !letter.is_ascii_digit()).parse().unwrap();
     match flavour {
         Flavour::Quorate => env.kubernetes.disconnect(number).unwrap(),
         Flavour::Upstream => env.kubernetes_mut().unwrap().power_off(number).unwrap(),
     }
     crash_operator(env).await;
-    env.wait_deleted(&format!("/apis/quorate.io/v1alpha1/namespaces/default/etcdmembers/{gone}")).await.unwrap();
-    env.wait_running("sample", 3).await.unwrap();
+    wait_for_pending_successor(env, &gone).await;
     stopwatch.lap("a node cut off or lost");
-    if flavour == Flavour::Quorate {
+    match flavour {
         // The member on the disconnected node has kept running. When the node returns, its pod must be deleted.
-        env.kubernetes.reconnect(number).unwrap();
-        env.wait_deleted(&format!("{PODS}/{gone}")).await.unwrap();
-        env.wait_running("sample", 3).await.unwrap();
-        stopwatch.lap("the node is back");
+        Flavour::Quorate => {
+            env.kubernetes.reconnect(number).unwrap();
+            env.wait_deleted(&format!("{PODS}/{gone}")).await.unwrap();
+        }
+        Flavour::Upstream => {
+            env.patch_spec("sample", json!({"podTemplate": {"antiAffinity": "Disabled"}})).await.unwrap();
+        }
     }
+    env.wait_running("sample", 3).await.unwrap();
+    stopwatch.lap("three members again");
 }
 
 /// Runs scaling, a rolling update, CA rotation, and member and node failures, while the operator is killed repeatedly.
@@ -292,6 +294,7 @@ pub async fn bad_image_halts_rollout_and_quorum_recovery_needs_consent(env: &mut
     let id = cluster["status"]["clusterId"].as_str().unwrap();
     let consent = format!("{id}-1");
     let needs_consent = |status: &Value| {
+        assert!(!status["message"].to_string().contains("NetworkPolicies"), "{status:#}");
         status["phase"] == "Unavailable" && status["message"].as_str().is_some_and(|message| message.contains(&consent))
     };
     env.until("sample", "a lost quorum", needs_consent).await.unwrap();

@@ -42,6 +42,7 @@ async fn clusters_and_backups_survive_admission_file_and_auth_errors() {
     side_by_side!(
         &env.kubernetes,
         permissions::member_is_replaced_on_data_loss_but_not_on_eacces,
+        permissions::oom_kill_is_reported_as_such,
         auth::plaintext_cluster_survives_manual_auth_enable,
         admission::backup_delayed_by_quota_is_not_pruned,
         admission::backup_waits_for_admission_and_ignores_sidecar,

@@ -13,13 +13,11 @@ use crate::crd::label::{self, FIELD_MANAGER};
 use crate::crd::services::Budget;
 use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired;
-use crate::desired::volume::INSTANCE_LABEL;
 use crate::kubernetes::is_owned_by;
 use crate::observe::cache::{self, Caches};
 use crate::observe::{EtcdState, Member, World};
 use crate::plan::membership::pods;
 use crate::plan::recovery::from_pvcs;
-use crate::plan::rollout::resize;
 use crate::plan::storage::replacement;
 use crate::plan::storage::{deleted_pvc, offline_expansion};
 
@@ -63,13 +61,6 @@ pub async fn ensure_all(
             let hash = &world.certificates.hash;
             refusals
                 .record(patch_pod_metadata(client, pod, json!({"annotations": {label::CERTIFICATES: hash}})).await)?;
-        }
-        if let Some(pod) = member.pod.as_ref().filter(|pod| pods::blocks_autoscaler(world, pod)) {
-            refusals
-                .record(patch_pod_metadata(client, pod, json!({"annotations": {label::EVICTABLE: "true"}})).await)?;
-        }
-        if let Some((pod, hash)) = member.pod.as_ref().zip(resize::missing_annotation(world, member)) {
-            refusals.record(patch_pod_metadata(client, pod, json!({"annotations": {label::RESIZABLE: hash}})).await)?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|_| pods::could_rebootstrap(member)) {
             let existing = json!({"annotations": {label::STATE: desired::pod::EXISTING}});
@@ -161,8 +152,7 @@ pub async fn sync_pod_monitor(client: &Client, namespace: &str, world: &World) -
 }
 
 /// Updates the metadata of a member's PVC. The owner reference decides whether the PVC is deleted with the cluster. An
-/// annotation records which cluster's data it holds. The instance label, which release 82d7c89 added, is removed
-/// because it makes Argo CD prune the PVC.
+/// annotation records which cluster's data it holds.
 async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> kube::Result<()> {
     let Some(volume) = &member.pvc else { return Ok(()) };
     // This cluster is still bootstrapping from PVCs that an earlier cluster left behind. Don't take ownership of them
@@ -170,7 +160,11 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     if from_pvcs::is_in_progress(world) {
         return Ok(());
     }
-    let owners = desired::volume::owners(&world.cluster);
+    // The first member's PVC must be safe before the client Service selects its pod, later in this reconcile.
+    let owners = match world.etcd.view() {
+        Some(_) => desired::volume::owners(&world.cluster),
+        None => desired::volume::initial_owners(&world.cluster, &member.object),
+    };
     let mut wanted = desired::volume::annotations(&world.cluster, &member.object);
     if desired::requested_storage::needs_new_pvc(&world.cluster, volume) {
         wanted.remove(label::REQUESTED_STORAGE);
@@ -178,10 +172,10 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
     let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE].iter().all(is_current)
         && !volume.annotations().contains_key(label::SUPERSEDED);
-    if volume.owner_references() == owners && !volume.labels().contains_key(INSTANCE_LABEL) && is_annotated {
+    if volume.owner_references() == owners && is_annotated {
         return Ok(());
     }
-    let mut metadata = json!({"ownerReferences": owners, "annotations": wanted, "labels": {INSTANCE_LABEL: null}});
+    let mut metadata = json!({"ownerReferences": owners, "annotations": wanted});
     metadata["annotations"][label::SUPERSEDED] = Value::Null;
     patch_metadata(client, volume, metadata).await
 }
@@ -236,7 +230,8 @@ mod tests {
 
     use super::sync_pvc_metadata;
     use crate::crd::storage::Policy;
-    use crate::plan::fixture::Sim;
+    use crate::observe::{EtcdState, World};
+    use crate::plan::fixture::{Fault, Sim};
     use crate::reconcile::fixture;
 
     /// Kubernetes would garbage-collect the PVCs if their owner were deleted.
@@ -249,6 +244,20 @@ mod tests {
         let (mut new, formed) = (sim.world(), sim.world());
         new.cluster.status = None;
         for (world, patches) in [(new, 0), (formed, 1)] {
+            sync_pvc_metadata(&client, &world, &world.members[0]).await.unwrap();
+            assert_eq!(requests.lock().len(), patches);
+        }
+    }
+
+    #[tokio::test]
+    async fn first_pvc_loses_its_owner_as_soon_as_its_member_serves() {
+        let (client, requests) = fixture::api(|_, _| (200, json!({"metadata": {"name": "data-a-1"}})));
+        let mut sim = Sim::new(1);
+        sim.reconcile(Fault::None);
+        sim.tick();
+        sim.cluster.status = None;
+        let serving = sim.world();
+        for (world, patches) in [(World { etcd: EtcdState::NoMembers, ..serving.clone() }, 0), (serving, 1)] {
             sync_pvc_metadata(&client, &world, &world.members[0]).await.unwrap();
             assert_eq!(requests.lock().len(), patches);
         }

@@ -134,6 +134,7 @@ mod tests {
         assert_eq!(
             pod["spec"]["containers"][0]["env"],
             json!([
+                {"name": "ETCD_ON_DATA_LOSS", "value": "stop"},
                 {"name": "ETCD_INITIAL_CLUSTER", "value": "a-x7k2p=https://a-x7k2p.a-peers.ns.svc:2380"},
                 state("ETCD_INITIAL_CLUSTER_STATE"),
                 {"name": "ETCD_INITIAL_CLUSTER_TOKEN", "value": "a-uid"},
@@ -156,7 +157,7 @@ mod tests {
             let mut member = seed(&cluster);
             member.spec.begins = begins;
             let pod = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
-            assert_eq!(pod["spec"]["containers"][0]["env"][1]["value"], "existing");
+            assert_eq!(pod["spec"]["containers"][0]["env"][2]["value"], "existing");
             assert_eq!(pod["metadata"]["annotations"][label::STATE], Value::Null);
         }
     }
@@ -298,7 +299,7 @@ mod tests {
     fn pvc_has_no_owner_and_pod_is_owned_by_etcd_member() {
         let cluster = cluster(json!({"storage": {"storageClassName": ""}}));
         let member = seed(&cluster);
-        let pvc = volume::pvc(&cluster, &member);
+        let pvc = volume::pvc(&cluster, &member::joining(&cluster, "a-x7k2p", cluster.spec.tls.peer.mode));
         assert_eq!(pvc.name_any(), "data-a-x7k2p");
         assert_eq!(pvc.metadata.owner_references, None);
         assert!(!pvc.labels().contains_key(volume::INSTANCE_LABEL), "Argo CD prunes ownerless objects with this label");
@@ -479,14 +480,14 @@ mod tests {
             let first = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
             let variables = first["spec"]["containers"][0]["env"].as_array().unwrap();
             assert_eq!(variables[0], json!({"name": "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", "value": "true"}));
-            assert_eq!(variables[1..], *expected.as_array().unwrap());
+            assert_eq!(variables[2..], *expected.as_array().unwrap());
             let advertised = "--initial-advertise-peer-urls=https://east-1.east.example.test:2380";
             assert!(flags(&first).iter().any(|flag| flag == advertised), "{first:#}");
             // After the bootstrap, a new pod for the member gets the initial cluster state `existing`. The hash of the
             // pod spec must stay the same, or the operator would restart the member.
             member.spec.begins = Begins::Joined;
             let later = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
-            assert_eq!(later["spec"]["containers"][0]["env"][2]["value"], "existing");
+            assert_eq!(later["spec"]["containers"][0]["env"][3]["value"], "existing");
             assert_eq!(pod_hash(&first), pod_hash(&later));
         }
     }

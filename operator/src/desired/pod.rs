@@ -19,6 +19,7 @@ use crate::crd::bootstrap::Spanning;
 use crate::crd::label;
 use crate::crd::member::Begins;
 use crate::crd::pod::AntiAffinity;
+use crate::crd::repair::Auto;
 use crate::crd::storage::Medium;
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::{EtcdCluster, EtcdMember};
@@ -29,6 +30,8 @@ pub const CONTAINER: &str = "etcd";
 /// UID in the operator's images. Any other UID works too.
 const USER: i64 = 65532;
 const FORCE_NEW_CLUSTER: &str = "ETCD_FORCE_NEW_CLUSTER";
+/// A variable and not a flag, because etcd's image rejects unknown flags and only warns of unknown variables.
+const ON_DATA_LOSS: &str = "ETCD_ON_DATA_LOSS";
 /// How long a terminating member keeps serving. kube-proxy needs one or two seconds to remove the endpoint.
 const PRE_STOP_SECONDS: i64 = 3;
 /// Values of the annotation [`label::STATE`], and of etcd's flag `--initial-cluster-state`.
@@ -37,6 +40,8 @@ pub const EXISTING: &str = "existing";
 const SKIP_SAN_VERIFICATION: &str = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION";
 /// Label with the zone of a node.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// Label with the host name of a node.
+pub const HOST_LABEL: &str = "kubernetes.io/hostname";
 /// Directory in which the data volume is mounted.
 pub const DATA_MOUNT: &str = "/var/lib/etcd";
 
@@ -91,7 +96,12 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     // Add the bootstrap variables, such as `ETCD_INITIAL_CLUSTER`, after hashing the pod spec. They matter only at the
     // first start, so changing them must not restart the member.
     if let Some(container) = spec.containers.first_mut() {
-        container.env.get_or_insert_default().extend(bootstrap_env(cluster, member));
+        let variables = container.env.get_or_insert_default();
+        // Remove this variable after hashing too, so that a scale-down doesn't restart the last members.
+        if !has_own_data_loss_setting(cluster) && !must_stop_on_data_loss(cluster) {
+            variables.retain(|variable| variable.name != ON_DATA_LOSS);
+        }
+        variables.extend(bootstrap_env(cluster, member));
     }
     let mut pod = Pod {
         metadata: ObjectMeta {
@@ -208,8 +218,34 @@ fn discovery_env(spanning: &Spanning, member: &EtcdMember) -> Vec<EnvVar> {
 
 /// Returns whether the pod runs with `--force-new-cluster`.
 pub fn forces_new_cluster(pod: &Pod) -> bool {
+    has_variable(pod, FORCE_NEW_CLUSTER)
+}
+
+/// Returns whether a server with corrupt data must exit, and leave its replacement to the operator. By default, it
+/// would rejoin with a new ID on the same disk.
+///
+/// The operator can't replace one of two members, or the only one, so such a server keeps serving what it can read.
+fn must_stop_on_data_loss(cluster: &EtcdCluster) -> bool {
+    let spec = &cluster.spec;
+    let is_decided = spec.replicas >= 3 || spec.spanning().is_some() || spec.repair.auto == Auto::Disabled;
+    is_decided && !has_own_data_loss_setting(cluster)
+}
+
+/// The server refuses a setting that is given both as a flag and as a variable.
+fn has_own_data_loss_setting(cluster: &EtcdCluster) -> bool {
+    let settings = &cluster.spec.etcd;
+    settings.extra_args.iter().any(|argument| argument.trim_start_matches('-').starts_with("on-data-loss"))
+        || settings.extra_env.iter().any(|variable| variable.name == ON_DATA_LOSS)
+}
+
+/// Returns whether the pod's server would replace itself although the operator decides that, as after a scale-up.
+pub fn would_replace_itself(cluster: &EtcdCluster, pod: &Pod) -> bool {
+    must_stop_on_data_loss(cluster) && !has_variable(pod, ON_DATA_LOSS)
+}
+
+fn has_variable(pod: &Pod, name: &str) -> bool {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    containers.flat_map(|container| container.env.iter().flatten()).any(|variable| variable.name == FORCE_NEW_CLUSTER)
+    containers.flat_map(|container| container.env.iter().flatten()).any(|variable| variable.name == name)
 }
 
 fn environment(cluster: &EtcdCluster, params: &PodParams<'_>) -> Vec<EnvVar> {
@@ -217,7 +253,8 @@ fn environment(cluster: &EtcdCluster, params: &PodParams<'_>) -> Vec<EnvVar> {
     // authenticated by the CA alone. etcd has this flag since 3.6; earlier versions ignore the variable.
     let has_nat = cluster.spec.spanning().is_some() || params.has_external_peer;
     let skip_san = has_nat.then(|| variable(SKIP_SAN_VERIFICATION, "true".to_owned()));
-    skip_san.into_iter().chain(cluster.spec.etcd.extra_env.iter().cloned()).collect()
+    let stop = (!has_own_data_loss_setting(cluster)).then(|| variable(ON_DATA_LOSS, "stop".to_owned()));
+    skip_san.into_iter().chain(stop).chain(cluster.spec.etcd.extra_env.iter().cloned()).collect()
 }
 
 pub fn variable(key: &str, value: String) -> EnvVar {
@@ -395,7 +432,7 @@ fn affinity(cluster: &EtcdCluster) -> Option<Affinity> {
         ..PodAffinityTerm::default()
     };
     let preferred = |key: &str, weight| WeightedPodAffinityTerm { weight, pod_affinity_term: term(key) };
-    let (node, zone) = ("kubernetes.io/hostname", ZONE_LABEL);
+    let (node, zone) = (HOST_LABEL, ZONE_LABEL);
     let anti = match cluster.spec.pod_template.anti_affinity {
         AntiAffinity::Disabled => return None,
         AntiAffinity::Preferred => PodAntiAffinity {

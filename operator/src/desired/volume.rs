@@ -22,17 +22,16 @@ const RESTORE_RESERVE_BYTES: f64 = 160.0 * MIB;
 
 /// Returns a PVC's owner references: the EtcdCluster if `reclaim.onDelete` is `Delete`. Otherwise there are none, so
 /// the PVC outlives its member and the cluster.
-///
-/// With `bootstrap.auto`, the cluster also owns it until it has formed. Otherwise a recreated cluster would start from
-/// an empty PVC.
 pub fn owners(cluster: &EtcdCluster) -> Vec<OwnerReference> {
-    let owner = || cluster.owner_ref(&());
-    let is_unformed = cluster.spec.auto_bootstrap().is_some() && cluster.formed_id().is_none();
-    (cluster.spec.storage.reclaim.on_delete == Policy::Delete || is_unformed)
-        .then(owner)
-        .flatten()
-        .into_iter()
-        .collect()
+    cluster.owner_ref(&()).filter(|_| cluster.spec.storage.reclaim.on_delete == Policy::Delete).into_iter().collect()
+}
+
+/// Like [`owners`], but the cluster also owns its first member's PVC until that member serves. Otherwise a recreated
+/// cluster would wait for the data of a member that never started.
+pub fn initial_owners(cluster: &EtcdCluster, member: &EtcdMember) -> Vec<OwnerReference> {
+    let is_unformed =
+        member.spec.begins == Begins::Forming && cluster.formed_id().is_none() && cluster.spec.spanning().is_none();
+    if is_unformed { cluster.owner_ref(&()).into_iter().collect() } else { owners(cluster) }
 }
 
 /// A label that PVCs must not have: Argo CD prunes ownerless objects that carry it.
@@ -125,7 +124,7 @@ pub fn pvc_for_source(cluster: &EtcdCluster, member: &EtcdMember, source: &Boots
         namespace: cluster.namespace(),
         labels: Some(labels),
         annotations: Some(annotations(cluster, member)),
-        owner_references: Some(owners(cluster)).filter(|owners| !owners.is_empty()),
+        owner_references: Some(initial_owners(cluster, member)).filter(|owners| !owners.is_empty()),
         ..ObjectMeta::default()
     };
     inherited::add(cluster, &mut metadata);

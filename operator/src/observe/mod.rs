@@ -2,7 +2,7 @@
 //!
 //! - [`kubernetes`]: its objects, from a [`cache`] or the API server. [`decode`] and [`faults`] track read failures.
 //! - [`members`]: etcd's member list and status. [`fleet`]: the other clusters.
-//! - [`secrets`]: certificates. [`named`]: objects that a spec references. [`zone`]: where members run.
+//! - [`secrets`]: certificates. [`named`]: objects that a spec references. [`zone`], [`node`]: where members run.
 //! - [`pod`], [`job`], [`follower`]: member pods, backup Jobs, and the PITR recorder and migration mirror.
 //! - [`source`]: the bootstrap source. [`saved`]: state that survives a Kubernetes backup.
 
@@ -15,6 +15,7 @@ pub mod job;
 pub mod kubernetes;
 pub mod members;
 pub mod named;
+pub mod node;
 pub mod pod;
 pub mod saved;
 pub mod secret_versions;

@@ -1,7 +1,7 @@
 //! Interprets the state of a member's pod.
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_backup_report::shortage;
 use quorate_format::secret;
@@ -19,6 +19,9 @@ const ELECTION_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
 
 /// A server that exited within this time of its start is probably crash-looping.
 const MIN_UPTIME: SignedDuration = SignedDuration::from_secs(60);
+
+/// Exit codes above this one mean that a signal has killed the process.
+const SIGNAL_BASE: i32 = 128;
 
 /// Limit on the length of a server's quoted message, in characters.
 const MAX_LINE_CHARS: usize = 300;
@@ -72,7 +75,21 @@ pub fn pv_affinity_conflict_since(pod: &Pod) -> Option<Timestamp> {
 
 /// Returns whether the pod is scheduled to a node. From then on it protects its PVC from deletion.
 pub fn is_scheduled(pod: &Pod) -> bool {
-    pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
+    node(pod).is_some()
+}
+
+pub fn node(pod: &Pod) -> Option<&str> {
+    pod.spec.as_ref()?.node_name.as_deref()
+}
+
+/// Returns when the server last started or, before that, when the pod got its node.
+pub fn last_start(pod: &Pod) -> Option<Timestamp> {
+    let server = container(pod).and_then(|status| {
+        let running = status.state.as_ref().and_then(|state| state.running.as_ref());
+        running.map_or_else(|| last_exit(status)?.started_at.as_ref(), |running| running.started_at.as_ref())
+    });
+    let scheduled = || condition(pod, "PodScheduled")?.last_transition_time.as_ref();
+    server.or_else(scheduled).or(pod.metadata.creation_timestamp.as_ref()).map(|time| time.0)
 }
 
 /// Returns whether the server's container is running or has just exited. False if the pod is unscheduled or the
@@ -115,7 +132,48 @@ pub fn fetch_message(pod: &Pod) -> Option<String> {
 /// Returns the server's latest termination message, unless the server is ready again.
 pub fn last_exit_message(pod: &Pod) -> Option<String> {
     let status = container(pod)?;
-    if status.ready { None } else { job::termination_message(status) }
+    if status.ready { None } else { exit_message(pod) }
+}
+
+/// Returns the server's latest termination message, even if it serves again.
+pub fn exit_message(pod: &Pod) -> Option<String> {
+    let exit = last_exit(container(pod)?)?;
+    // A killed server writes no message. Kubernetes substitutes the tail of its log, which doesn't name the cause.
+    match exit.exit_code - SIGNAL_BASE {
+        signal @ 1.. => Some(format!("killed by signal {signal}")),
+        _ => exit.message.as_deref().map(secret::urls),
+    }
+}
+
+fn last_exit(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    [&status.state, &status.last_state].into_iter().find_map(|state| state.as_ref()?.terminated.as_ref())
+}
+
+/// Returns when a container of the pod was last killed for lack of memory, and a message with the remedy.
+pub fn last_oom_kill(pod: &Pod) -> Option<(Timestamp, String)> {
+    let kills =
+        statuses(pod).filter_map(|status| Some((last_exit(status)?.finished_at.as_ref()?.0, oom_kill(pod, status)?)));
+    kills.max()
+}
+
+/// Describes the container's last exit if it was an OOM kill.
+fn oom_kill(pod: &Pod, status: &ContainerStatus) -> Option<String> {
+    last_exit(status).filter(|exit| exit.reason.as_deref() == Some("OOMKilled"))?;
+    let spec = pod.spec.as_ref();
+    let mut containers =
+        spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    let own = containers.find(|one| one.name == status.name);
+    let limit = own.and_then(|one| one.resources.as_ref()?.limits.as_ref()?.get("memory"));
+    let is_server = status.name == CONTAINER;
+    let (cause, remedy) = match limit {
+        Some(limit) => (format!(" at its limit of {}", limit.0), "; raise spec.resources.limits.memory"),
+        None => (" on its node".to_owned(), "; raise spec.resources.requests.memory"),
+    };
+    Some(format!(
+        "OOMKilled: container {} ran out of memory{cause}{}",
+        status.name,
+        if is_server { remedy } else { "" }
+    ))
 }
 
 /// Returns the termination message of a server that exited on its own and is still down. Returns `None` once it runs
@@ -126,9 +184,9 @@ pub fn current_exit_message(pod: &Pod) -> Option<String> {
     let is_backing_off =
         state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff"));
     let terminated = if is_backing_off { status.last_state.as_ref()? } else { state }.terminated.as_ref()?;
-    // Ignore exits by a signal (code 128 and above), such as an OOM kill. The server wrote no termination message then,
-    // and Kubernetes substitutes the tail of the container log.
-    terminated.message.as_deref().filter(|_| terminated.exit_code < 128).map(secret::urls)
+    // Ignore exits by a signal, such as an OOM kill. The server wrote no termination message then, and Kubernetes
+    // substitutes the tail of the container log.
+    terminated.message.as_deref().filter(|_| terminated.exit_code < SIGNAL_BASE).map(secret::urls)
 }
 
 /// Returns whether the server is down because its disk is full, or too small for its initial data.
@@ -152,20 +210,34 @@ pub fn reports_disk_full(output: &str) -> bool {
 /// Returns what prevents the pod from running, as Kubernetes reports it, with the termination message of the server.
 /// Returns `None` while the pod is starting normally.
 pub fn blocked_reason(pod: &Pod) -> Option<String> {
+    if let Some(why) = current_oom_kill(pod) {
+        return Some(why);
+    }
     let why = not_started_reason(pod)?;
     Some(failure_cause(pod).map_or_else(|| why.clone(), |output| format!("{why}; termination message: {output}")))
 }
 
+/// Describes an OOM kill after which the container hasn't started again.
+fn current_oom_kill(pod: &Pod) -> Option<String> {
+    let is_down = |status: &&ContainerStatus| status.state.as_ref().is_some_and(|state| state.running.is_none());
+    statuses(pod).filter(is_down).find_map(|status| oom_kill(pod, status))
+}
+
 /// Returns only the termination message part of [`blocked_reason`], for grouping pods that fail for the same cause.
 pub fn failure_cause(pod: &Pod) -> Option<String> {
-    not_started_reason(pod)?;
+    not_started_reason(pod).filter(|_| current_oom_kill(pod).is_none())?;
     let fetched = fetch_message(pod).and_then(|output| job::parse_failure(&output)).map(|failure| failure.message);
     fetched.or_else(|| last_exit_message(pod).map(|output| last_line(&output))).filter(|output| !output.is_empty())
 }
 
 /// Returns the last line of a container log, truncated. It usually names the cause of a crash.
 pub fn last_line(text: &str) -> String {
-    text.lines().next_back().unwrap_or_default().chars().take(MAX_LINE_CHARS).collect()
+    let line = text.lines().next_back().unwrap_or_default();
+    // Drop the server's advice to change a flag that the operator sets. The cause follows in parentheses.
+    let parts =
+        line.split_once(", and --on-data-loss").and_then(|(what, rest)| Some((what, &rest[rest.find(" (")?..])));
+    let (what, cause) = parts.unwrap_or((line, ""));
+    what.chars().chain(cause.chars()).take(MAX_LINE_CHARS).collect()
 }
 
 fn not_started_reason(pod: &Pod) -> Option<String> {
@@ -240,10 +312,21 @@ fn unscheduled_reason(pod: &Pod) -> Option<String> {
     let remedy = if pv_affinity_conflict_since(pod).is_some() {
         "; its PV is on a node where the pod can't be scheduled: allow scheduling there (`kubectl uncordon`, \
          spec.podTemplate)"
+    } else if waits_for_own_node(pod, unscheduled) {
+        "; it waits for a node with room and without another member: uncordon or add a node, or set \
+         spec.podTemplate.antiAffinity to Disabled"
     } else {
         ""
     };
     Some(format_reason(unscheduled.reason.as_deref().unwrap_or("Unscheduled"), unscheduled.message.as_deref()) + remedy)
+}
+
+/// Returns whether the operator's topology spread constraint keeps the pod off some nodes.
+fn waits_for_own_node(pod: &Pod, unscheduled: &PodCondition) -> bool {
+    let rules = pod.spec.iter().flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
+    let mut expressions = rules.filter_map(|rule| rule.label_selector.as_ref()?.match_expressions.as_ref()).flatten();
+    expressions.any(|one| one.key == label::MEMBER)
+        && unscheduled.message.as_ref().is_some_and(|message| message.contains("topology spread"))
 }
 
 /// Returns the image of the server.
@@ -363,5 +446,22 @@ mod tests {
         assert!(starts(false, running("12:00:10"), terminated("08:00:00", "11:59:00"), 20), "its node restarted");
         let stuck = json!({"waiting": {"reason": "ImagePullBackOff"}});
         assert!(!starts(false, stuck, json!({}), 20));
+    }
+
+    #[test]
+    fn killed_server_is_reported_by_the_cause_and_not_by_its_log() {
+        let reason = |reason: &str| {
+            let last = json!({"terminated": {"exitCode": 137, "reason": reason, "message": "rag=false,Txn"}});
+            let status = json!({"name": CONTAINER, "image": "", "imageID": "", "ready": false, "restartCount": 1,
+                "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": last});
+            let server = json!({"name": CONTAINER, "resources": {"limits": {"memory": "12Mi"}}});
+            let pod = json!({"spec": {"containers": [server]}, "status": {"containerStatuses": [status]}});
+            blocked_reason(&serde_json::from_value(pod).unwrap()).unwrap()
+        };
+        assert_eq!(
+            reason("OOMKilled"),
+            "OOMKilled: container etcd ran out of memory at its limit of 12Mi; raise spec.resources.limits.memory"
+        );
+        assert_eq!(reason("Error"), "CrashLoopBackOff; termination message: killed by signal 9");
     }
 }

@@ -43,6 +43,8 @@ pub struct World {
     pub retained_pvcs: Vec<PersistentVolumeClaim>,
     /// The known zones by member name. Empty unless there are more members than desired.
     pub zones: BTreeMap<String, String>,
+    /// Nodes on which members may run, each with whether it accepts pods now. Empty unless members share a node.
+    pub nodes: BTreeMap<String, bool>,
     pub fleet: Fleet,
     /// Whether a backup of the cluster is being taken.
     pub is_backup_running: bool,
@@ -277,8 +279,8 @@ impl Member {
         entries.iter().find(|entry| self.matches_entry(entry))
     }
 
-    /// Matches a member list entry by id or peer URL, because either can change. A server that has lost part of its
-    /// data rejoins with a new id at the same URL.
+    /// Matches a member list entry by id or peer URL, because either can change. A server that replaces itself after
+    /// data loss rejoins with a new id at the same URL.
     fn matches_entry(&self, entry: &MemberEntry) -> bool {
         self.id() == Some(entry.id) || entry.has_peer_url(&self.object.spec.peer_url)
     }

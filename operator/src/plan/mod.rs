@@ -2,6 +2,7 @@
 //! the order of precedence.
 //!
 //! - [`membership`]: adds, removes and replaces members.
+//! - [`placement`]: keeps them on distinct nodes. [`incident`]: records what has happened to them.
 //! - [`rollout`]: rolling updates.
 //! - [`storage`]: PVCs, PVs, the backend quota and defragmentation.
 //! - [`recovery`]: disaster recovery, restores and migration.
@@ -13,7 +14,9 @@
 pub mod auth;
 pub mod backup;
 pub mod cron;
+pub mod incident;
 pub mod membership;
+pub mod placement;
 pub mod policy;
 pub mod readiness;
 pub mod recovery;

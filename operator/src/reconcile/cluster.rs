@@ -309,6 +309,7 @@ async fn observe(
         cluster: cluster.clone(),
         new_member_name: new_member_name(cluster, members.iter().chain(&retired)),
         zones: observe::zone::before_scale_down(&context.client, cluster, &members).await,
+        nodes: observe::node::if_shared(&context.client, cluster, &members).await,
         members,
         retired,
         restore: restore.as_deref().and_then(restore_request),
@@ -412,7 +413,7 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     let mut events = events::for_decision(&world.cluster, decision, &status);
     events.extend(world.auth.as_ref().and_then(events::for_auth));
     events.extend(events::for_policy(world));
-    events.extend(events::for_warnings(world, decision));
+    events.extend(events::for_warnings(world));
     context.events.publish(&world.cluster, events).await;
     let cluster = &world.cluster;
     write_cluster_status(&context.client, cluster, &status).await?;

@@ -75,7 +75,7 @@ impl Error {
             }
             Self::NotInstalled => "install the operator with its CRDs, or choose another --context".into(),
             Self::NoCluster { name, retained_pvcs, .. } if !retained_pvcs.is_empty() => format!(
-                "a deleted one has left its PVCs ({}): an EtcdCluster {name} with bootstrap.volumes starts from them, \
+                "a deleted one has left its PVCs ({}): a new EtcdCluster {name} starts from them, \
                  see docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
                 retained_pvcs.join(", ")
             ),
@@ -143,8 +143,8 @@ mod tests {
                     elsewhere: Vec::new(),
                     retained_pvcs: names(&["data-sample-x", "data-sample-y"]),
                 },
-                "there is no EtcdCluster sample in namespace db\n  a deleted one has left its PVCs (data-sample-x, data-sample-y): an \
-                 EtcdCluster sample with bootstrap.volumes starts from them, see \
+                "there is no EtcdCluster sample in namespace db\n  a deleted one has left its PVCs (data-sample-x, data-sample-y): a \
+                 new EtcdCluster sample starts from them, see \
                  docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
             ),
             (

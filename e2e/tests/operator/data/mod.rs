@@ -8,6 +8,7 @@ pub(crate) mod join;
 pub(crate) mod migrate;
 mod overdue;
 pub(crate) mod permissions;
+mod placement;
 pub(crate) mod pvc_deletion;
 pub(crate) mod recreate;
 pub(crate) mod relocation;

@@ -1,13 +1,14 @@
-//! The operator must not mistake wrong file permissions for data loss.
+//! The operator reports why a member is down, and must not mistake wrong file permissions for data loss.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{File, Permissions};
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::path::Path;
 
 use quorate_e2e::kubernetes::Kubernetes;
 use quorate_e2e::kubernetes::api::is_true;
 use serde_json::{Value, json};
 
-use crate::support::namespace::{Namespace, items, text};
+use crate::support::namespace::{Namespace, condition, items, single_member_spec, text};
 
 const CLUSTER: &str = "etcdclusters/sample";
 
@@ -23,10 +24,7 @@ async fn assert_same_members(namespace: Namespace<'_>, etcd_members: &Value) {
 
 pub async fn member_is_replaced_on_data_loss_but_not_on_eacces(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "permissions").await;
-    // By default, a server that has lost data rejoins as a new member on its own. With this flag it exits, and the
-    // operator decides.
-    let etcd = json!({"extraArgs": ["--on-data-loss=stop"]});
-    let cluster = namespace.cluster("sample", json!({"replicas": 3, "etcd": etcd})).await;
+    let cluster = namespace.cluster("sample", json!({"replicas": 3})).await;
     namespace.put("sample", "greeting", "hello").await;
     let etcd_members = namespace.get("etcdmembers").await;
     let name = text(&members(&cluster).iter().find(|member| member["role"] == "Follower").unwrap()["name"]);
@@ -61,8 +59,47 @@ pub async fn member_is_replaced_on_data_loss_but_not_on_eacces(kubernetes: &Kube
     namespace.delete(&pod).await;
     serves_again().await;
 
-    std::fs::rename(&wal_dir, wal_dir.with_file_name("moved-away")).unwrap();
+    // Neither the server nor the operator may replace the member while repairs are disabled.
+    namespace.patch_spec(CLUSTER, json!({"repair": {"auto": "Disabled"}})).await;
+    corrupt_wal(&wal_dir);
     namespace.delete(&pod).await;
-    namespace.until("another member", CLUSTER, |cluster| !is_listed(cluster) && is_true(cluster, "Ready")).await;
+    let is_corrupt = |cluster: &Value| condition(cluster, "DataIntact")["reason"] == "Corrupt";
+    let cluster = namespace.until("a report of the corruption", CLUSTER, is_corrupt).await;
+    assert!(text(&cluster["status"]["message"]).contains("spec.repair.auto is Disabled"), "{cluster:#}");
+    namespace.warning("sample", |event| event["reason"] == "DataCorrupt").await;
+    namespace.until("another attempt", &pod, has_restarted).await;
+    assert_same_members(namespace, &etcd_members).await;
+
+    namespace.patch_spec(CLUSTER, json!({"repair": {"auto": "All"}})).await;
+    let is_replaced = |cluster: &Value| !is_listed(cluster) && is_true(cluster, "Ready");
+    let cluster = namespace.until("another member", CLUSTER, is_replaced).await;
+    assert!(is_true(&cluster, "DataIntact"), "{cluster:#}");
+    for record in ["lastCorruption", "lastReplacement"] {
+        assert_eq!(cluster["status"][record]["member"], name, "{cluster:#}");
+    }
+    assert!(wal_dir.exists(), "the corrupt member's PV must be kept");
     assert_eq!(namespace.contents("sample").await, "greeting hello");
+}
+
+/// Overwrites a part of the WAL that has been synced.
+fn corrupt_wal(dir: &Path) {
+    let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let segment = files.filter(|path| path.extension().is_some_and(|extension| extension == "wal")).max().unwrap();
+    File::options().write(true).open(segment).unwrap().write_all_at(&[0xa5; 64], 200).unwrap();
+}
+
+pub async fn oom_kill_is_reported_as_such(kubernetes: &Kubernetes) {
+    let namespace = Namespace::empty(kubernetes, "memory").await;
+    namespace
+        .add("EtcdCluster", "sample", single_member_spec(json!({"resources": {"limits": {"memory": "12Mi"}}})))
+        .await;
+    let names_the_limit = |cluster: &Value| {
+        text(&cluster["status"]["message"]).contains("OOMKilled: container etcd ran out of memory at its limit of 12Mi")
+    };
+    namespace.until("a message about the memory", CLUSTER, names_the_limit).await;
+    namespace.warning("sample", |event| event["reason"] == "OOMKilled").await;
+
+    // The member has never served, so its PVC must not keep the corrected manifest from starting.
+    namespace.delete(CLUSTER).await;
+    namespace.cluster("sample", json!({})).await;
 }

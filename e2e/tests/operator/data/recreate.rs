@@ -1,6 +1,7 @@
 //! Deletes a cluster and recreates it from its retained PVCs or its backups.
 
 use hyper::Method;
+use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use quorate_e2e::kubernetes::{Kubernetes, bucket};
 use serde_json::{Value, json};
@@ -17,8 +18,13 @@ pub async fn pvs_survive_cluster_deletion_but_not_namespace_deletion(kubernetes:
     namespace.delete(CLUSTER).await;
 
     let status = namespace.status("sample").await;
-    assert!(status.contains("bootstrap.volumes"), "{status}");
-    let after = namespace.cluster("sample", json!({"replicas": 3, "bootstrap": {"volumes": {}}})).await;
+    assert!(status.contains("a new EtcdCluster sample starts from them"), "{status}");
+    namespace.add("EtcdCluster", "sample", single_member_spec(json!({"replicas": 3}))).await;
+    let is_back = |cluster: &Value| {
+        assert!(!text(&cluster["status"]["message"]).contains("delete"), "{cluster:#}");
+        is_true(cluster, "Ready")
+    };
+    let after = namespace.until("the same members", CLUSTER, is_back).await;
     assert_eq!(after["status"]["ready"], "3/3", "{after:#}");
     assert_eq!(before["status"]["clusterId"], after["status"]["clusterId"]);
     assert_eq!(namespace.contents("sample").await, "greeting hello");
@@ -34,15 +40,18 @@ pub async fn pvs_survive_cluster_deletion_but_not_namespace_deletion(kubernetes:
     kubernetes.api().until("the deletion of the namespace's PVs", CONVERGE_TIMEOUT, VOLUMES, are_gone).await.unwrap();
 }
 
-/// A cluster that is deleted and recreated starts empty, but writes its backups under the same object store prefix as
-/// before. A restore from that prefix must make the user choose between the two clusters' backups.
+/// A cluster that is recreated without its PVCs starts empty, but writes its backups under the same object store prefix
+/// as before. A restore from that prefix must make the user choose between the two clusters' backups.
 pub async fn restore_from_shared_prefix_requires_selection(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "twice").await;
     namespace.cluster("sample", json!({})).await;
     namespace.put("sample", "greeting", "hello").await;
     let full = namespace.back_up("full").await;
     namespace.delete(CLUSTER).await;
+    let delete = ["delete", "pvc", "--namespace", namespace.name, "--selector", "quorate.io/cluster=sample"];
+    kubernetes.kubectl(&delete).await.unwrap().success().unwrap();
     namespace.cluster("sample", json!({})).await;
+    assert_eq!(namespace.contents("sample").await, "");
     let empty = namespace.back_up("empty").await;
 
     let from = |more: Value| {
@@ -59,8 +68,4 @@ pub async fn restore_from_shared_prefix_requires_selection(kubernetes: &Kubernet
     namespace.delete("etcdclusters/guessed").await;
     namespace.cluster("chosen", from(json!({"select": {"id": full["status"]["id"]}}))).await;
     assert_eq!(namespace.contents("chosen").await, "greeting hello");
-
-    let names_the_remedy =
-        |event: &Value| event["reason"] == "KeptVolumes" && text(&event["message"]).contains("bootstrap.volumes");
-    namespace.warning("sample", names_the_remedy).await;
 }

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct Repair {
     /// Which failed members are replaced. `DataLoss`: members whose data is lost or corrupt. `All`: also members
-    /// unreachable for `memberUnreachableAfterSeconds`. `Disabled`: none.
+    /// unreachable for `memberUnreachableAfterSeconds`, and members on a node that the quorum depends on. `Disabled`:
+    /// none.
     #[serde(default)]
     pub auto: Auto,
 
@@ -19,7 +20,7 @@ pub struct Repair {
     #[schemars(range(min = 10, max = 86400))]
     pub member_unreachable_after_seconds: i64,
 
-    /// Seconds that a learner has to catch up before it is replaced, plus one second per 10 MiB of database.
+    /// Seconds that a running learner has to catch up before it is replaced, plus one second per 10 MiB of database.
     #[serde(default = "learner_timeout")]
     #[schemars(range(min = 30, max = 86400))]
     pub learner_timeout_seconds: i64,

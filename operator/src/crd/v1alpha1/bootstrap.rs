@@ -8,7 +8,8 @@ use super::Join;
 use crate::crd::bootstrap::{self, Migrate, Spanning, Volumes};
 use crate::crd::store::{Encryption, Store, Worker};
 
-/// How the cluster bootstraps. By default, one empty member starts it and the others join.
+/// How the cluster bootstraps. By default, it starts from the retained PVCs of a deleted EtcdCluster of the same name,
+/// or empty if there are none.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(
     validation = Rule::new("[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes), has(self.auto), has(self.join)].filter(given, given).size() == 1").message("bootstrap: give one of spanning, restore, migrate, volumes, auto and join")

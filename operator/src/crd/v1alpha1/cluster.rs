@@ -122,8 +122,9 @@ pub struct EtcdClusterSpec {
     #[serde(default)]
     pub auth: Auth,
 
-    /// Starts the cluster from existing data, or spans it across several Kubernetes clusters. Once the cluster has
-    /// formed, it can be removed or replaced by `auto`, except for `spanning`.
+    /// Starts the cluster from existing data, or spans it across several Kubernetes clusters. Without it, the cluster
+    /// starts from the retained PVCs of a deleted EtcdCluster of the same name, or empty if there are none. Once the
+    /// cluster has formed, it can be removed or replaced by `auto`, except for `spanning`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
 

@@ -24,8 +24,8 @@ pub struct PodTemplate {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 
-    /// Whether two members may run on the same node: `Preferred` avoids it if possible, `Required` forbids it,
-    /// `Disabled` leaves it to the scheduler.
+    /// Whether two members may run on the same node: `Preferred` allows it until each member has had its own node,
+    /// `Required` forbids it, `Disabled` leaves it to the scheduler.
     #[serde(default)]
     pub anti_affinity: AntiAffinity,
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_format::id::DISK_ALARM_MEMBER_ID;
+use quorate_format::position::Position;
 use quorate_proto::takeover;
 
 /// Result of probing all members.
@@ -111,6 +112,10 @@ pub struct EndpointStatus {
     pub committed: u64,
     /// Current Raft term. The member's last Raft log entry can have a lower term.
     pub term: u64,
+    /// The end of the member's Raft log. Read only without quorum, and unknown for etcd.
+    pub last_entry: Option<Position>,
+    /// Whether the member serves although it can't read a part of its store.
+    pub has_corrupt_store: bool,
     pub is_learner: bool,
     /// Id of the leader. 0 if the member knows no leader.
     pub leader: u64,

@@ -1,5 +1,6 @@
 //! Probes the members with the Status and MemberList RPCs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -66,6 +67,7 @@ pub async fn probe_cluster(
         }
     }
     let Some(list) = list else {
+        add_last_entries(targets, &mut view.statuses).await;
         return (
             EtcdState::Unavailable(ProbeFailure {
                 errors: [view.errors, errors].concat().join("; "),
@@ -89,6 +91,15 @@ pub async fn probe_cluster(
     });
     view.entries = entries.collect();
     (EtcdState::Available(view), connections)
+}
+
+/// Adds the end of each member's Raft log, by which disaster recovery chooses among several survivors.
+async fn add_last_entries(targets: &[MemberEndpoint], statuses: &mut BTreeMap<u64, EndpointStatus>) {
+    let responds = |target: &&MemberEndpoint| statuses.values().any(|status| status.member == target.member);
+    let scrapes = targets.iter().filter(|_| statuses.len() > 1).filter(responds).map(scrape::status);
+    for (id, scraped) in join_all(scrapes).await.into_iter().flatten() {
+        statuses.entry(id).and_modify(|status| status.last_entry = scraped.last_entry);
+    }
 }
 
 /// Probes the members that aren't `own` and have no status yet, at their advertised client URLs. Returns the connections
@@ -170,6 +181,8 @@ fn convert_status(member: &str, status: StatusResponse) -> EndpointStatus {
         leader: status.leader,
         committed: status.raft_index,
         term: status.raft_term,
+        last_entry: None,
+        has_corrupt_store: status.errors.iter().any(|error| error.ends_with("has a corrupt store")),
         is_learner: status.is_learner,
         alarms: status.errors.iter().filter_map(|error| Alarm::parse(error)).collect(),
         server: None,

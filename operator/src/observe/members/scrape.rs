@@ -1,10 +1,12 @@
-//! Reads a member's commit index from its metrics port, which needs no login.
+//! Reads a member's position in the Raft log from its metrics port, which needs no login.
 //!
 //! The Status RPC needs a login, and a login needs quorum. Disaster recovery must choose the survivor without either.
+//! That RPC also lacks the log's last entry.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate_format::position::Position;
 use quorate_rpc::metrics;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
@@ -16,7 +18,7 @@ use crate::etcd_client::MemberEndpoint;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Returns the member's id, and a status with only `member`, `committed` and `is_learner`.
+/// Returns the member's id, and a status with only `member`, `committed`, `last_entry` and `is_learner`.
 pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
     let address = SocketAddr::new(target.address, METRICS_PORT.try_into().ok()?);
     let address = Address::parse(&address.to_string(), false).ok()?;
@@ -27,7 +29,10 @@ pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
 
 fn parse(member: &str, text: &str) -> Option<(u64, EndpointStatus)> {
     let id = metrics::label(text, "etcd_server_id", "server_id")?;
+    let last =
+        |part: &str| metrics::value(text, &format!("quorate_server_last_entry_{part}")).map(|value| value as u64);
     let status = EndpointStatus {
+        last_entry: last("term").zip(last("index")).map(|(term, index)| Position::new(term, index)),
         member: member.to_owned(),
         committed: metrics::value(text, "etcd_server_proposals_committed_total")? as u64,
         is_learner: metrics::value(text, "etcd_server_is_learner")? > 0.0,
@@ -47,5 +52,13 @@ mod tests {
         let (id, status) =
             parse("a-1", &format!("{metrics}etcd_server_proposals_committed_total 1.234567e+06\n")).unwrap();
         assert_eq!((id, status.committed, status.is_learner), (0x1f, 1_234_567, false));
+        assert_eq!(status.last_entry, None);
+    }
+
+    #[test]
+    fn last_entry_is_parsed() {
+        let metrics = "etcd_server_id{server_id=\"1f\"} 1\netcd_server_is_learner 0\n\
+            etcd_server_proposals_committed_total 7\nquorate_server_last_entry_term 2\nquorate_server_last_entry_index 9\n";
+        assert_eq!(parse("a-1", metrics).unwrap().1.last_entry, Some(Position::new(2, 9)));
     }
 }

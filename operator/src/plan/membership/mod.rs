@@ -15,8 +15,10 @@ use super::recovery::{advice, from_pvcs, join, migrate, quorum_loss, restore};
 use super::rollout::{rolling_update, takeover, update, version, window};
 use super::step::{Decision, Step, Summary};
 use super::storage::{defrag, deleted_pvc, offline_expansion, quota, replacement, volume};
+use super::{incident, placement};
 use crate::crd::condition::Reason;
 use crate::crd::member::Begins;
+use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
 use crate::desired::name;
 use crate::observe::{Alarm, ClusterView, EtcdState, Member, MemberEntry, ProbeFailure, World, pod};
@@ -89,9 +91,9 @@ fn without_members(world: &World) -> Decision {
             Phase::Unavailable,
             Reason::QuorumLost,
             format!(
-                "restore the EtcdMembers from a Kubernetes backup, or create this EtcdCluster again with \
-                 bootstrap.volumes: all EtcdMembers of cluster {id:x} are gone, and the operator forms no empty \
-                 cluster in its place"
+                "restore the EtcdMembers from a Kubernetes backup, or create this EtcdCluster again from its PVCs, \
+                 without bootstrap or with bootstrap.volumes: all EtcdMembers of cluster {id:x} are gone, and the \
+                 operator forms no empty cluster in its place"
             ),
         )
         .waiting(),
@@ -254,17 +256,19 @@ fn blocked_reasons(world: &World) -> String {
     shared.iter().map(|(names, why, _)| format!("; {} can't run: {why}", names.join(", "))).chain([deleted]).collect()
 }
 
-/// Returns the voters that seem to be running, but that the operator can't reach. A successful linearizable MemberList
-/// proves that the cluster has quorum. If fewer voters than a quorum responded to the operator, the network is the
-/// likely cause. Starting members are ignored, because they may not be listening yet.
+/// Returns the voters that seem to serve, but that the operator can't reach, if they would complete a quorum. The
+/// network is then the likely cause. A successful MemberList alone doesn't show that: members may have stopped since.
 pub fn unreachable_voters<'a>(world: &World, view: &'a ClusterView) -> Vec<&'a MemberEntry> {
-    let stays = |entry: &&MemberEntry| !view.terminating.contains(&entry.id);
-    if quorum_rules::can_reconfigure(view) || view.voters().filter(stays).count() < quorum_size(view.voters().count()) {
-        return Vec::new();
-    }
-    let starting: Vec<u64> = pods::starting(world).filter_map(Member::id).collect();
-    let is_unreachable = |entry: &&MemberEntry| !view.statuses.contains_key(&entry.id) && !starting.contains(&entry.id);
-    view.voters().filter(stays).filter(is_unreachable).collect()
+    // A pod whose PVC was deleted is likely to follow, and Kubernetes takes seconds to report that.
+    let seems_to_serve = |member: &Member| {
+        member.pod.as_ref().is_some_and(pod::is_ready) && !member.would_lose_data() && !pods::is_starting(world, member)
+    };
+    let running = view.voters().filter(|entry| !view.terminating.contains(&entry.id));
+    let (responding, silent): (Vec<_>, Vec<_>) = running.partition(|entry| view.statuses.contains_key(&entry.id));
+    let unreachable: Vec<_> =
+        silent.into_iter().filter(|entry| world.member_of(entry).is_none_or(seems_to_serve)).collect();
+    let may_have_quorum = responding.len() + unreachable.len() >= quorum_size(view.voters().count());
+    if may_have_quorum && !quorum_rules::can_reconfigure(view) { unreachable } else { Vec::new() }
 }
 
 /// Reports that the member list was served, but the operator sees too few ready voters for a membership change.
@@ -366,11 +370,27 @@ fn handle_alarm(world: &World, view: &ClusterView, alarm: Alarm, id: u64) -> Dec
     Summary::new(Phase::Degraded, reason, message).waiting()
 }
 
+/// Reports corrupt members that the operator doesn't replace.
+fn report_corruption(world: &World) -> Option<Decision> {
+    let corrupt = incident::corrupt_members(world);
+    let remedy = match world.cluster.spec.repair.auto {
+        _ if corrupt.is_empty() => return None,
+        _ if world.members.len() == 1 => "no other member has the data: restore a backup",
+        Auto::Disabled => "spec.repair.auto is Disabled: set it to DataLoss to have the member replaced",
+        Auto::DataLoss | Auto::All => "see docs/operator/failure-modes.md#data-is-lost-or-corrupt",
+    };
+    let message = format!("data is corrupt or incomplete ({}); {remedy}", incident::describe(&corrupt));
+    Some(Summary::new(Phase::Degraded, Reason::Corrupt, message).waiting())
+}
+
 fn steady_state(world: &World, view: &ClusterView) -> Decision {
     let (serving, unready): (Vec<&MemberEntry>, Vec<&MemberEntry>) =
         world.local_voters(view).partition(|entry| view.is_ready(entry.id));
     let (ready, wanted) = (serving.len(), world.desired_replicas());
     if ready < wanted {
+        if let Some(decision) = report_corruption(world) {
+            return decision;
+        }
         let names: Vec<String> = unready.iter().map(|entry| world.describe_member(entry)).collect();
         let message = format!("{ready} of {wanted} members serve; waiting for {}", names.join(", "));
         let summary = match rolling_update::pending_operation(world, &unready) {
@@ -393,7 +413,9 @@ fn steady_state(world: &World, view: &ClusterView) -> Decision {
     if let Some((alarm, id)) = view.alarms().first() {
         return handle_alarm(world, view, *alarm, *id);
     }
-    if let Some(decision) = join::next(world, view).or_else(|| takeover::next(world)) {
+    if let Some(decision) =
+        report_corruption(world).or_else(|| join::next(world, view)).or_else(|| takeover::next(world))
+    {
         return decision;
     }
     if let Some(refusal) = version::choose(world).refusal {
@@ -414,7 +436,7 @@ fn steady_state(world: &World, view: &ClusterView) -> Decision {
         );
         return Summary::new(Phase::Running, Reason::AsWanted, message).waiting();
     }
-    let hint = if let Some(advice) = join::advice(world) {
+    let hint = if let Some(advice) = join::advice(world).map(str::to_owned).or_else(|| placement::problem(world)) {
         format!("; {advice}")
     } else if wanted.is_multiple_of(2) {
         format!(" ({wanted} tolerate no more failures than {})", wanted - 1)
@@ -654,11 +676,15 @@ mod tests {
         }
     }
 
+    fn data_lost() -> String {
+        quorate_format::exit::Reason::DataLost.before("the log of this member can't be used: it was cut")
+    }
+
     #[test]
     fn member_is_replaced_for_corruption_but_not_other_errors() {
         let mut sim = Sim::converged(3);
         let corrupt = sim.follower();
-        sim.crash_with_message(corrupt, "failed to start the member: the log of this member can't be used: it was cut");
+        sim.crash_with_message(corrupt, &data_lost());
         sim.converge();
         assert!(sim.entries.iter().all(|entry| entry.id != corrupt));
         assert_eq!(sim.pvcs.len(), 4, "the corrupt member's PVC is kept");
@@ -748,7 +774,7 @@ mod tests {
     #[test]
     fn corrupt_learner_is_replaced_immediately() {
         let (mut sim, learner) = with_lagging_learner();
-        sim.crash_with_message(learner, "failed to start the member: the store of this member can't be used");
+        sim.crash_with_message(learner, &data_lost());
         let decision = sim.reconcile(Fault::None);
         assert!(matches!(decision.step, Some(Step::MarkForRemoval { reason: Leaves::Replaced, .. })), "{decision:?}");
     }
@@ -758,14 +784,14 @@ mod tests {
         let mut off = Sim::converged(3);
         off.cluster.spec.repair.auto = Auto::Disabled;
         let lost = off.follower();
-        off.crash_with_message(lost, "a part of the data folder is gone");
+        off.crash_with_message(lost, &data_lost());
         assert_eq!(off.converge().summary.phase, Phase::Degraded);
         assert!(off.entries.iter().any(|entry| entry.id == lost));
 
         // If one of two members has lost its data, the other one has no quorum to replace it.
         let mut pair = Sim::converged(2);
         let lost = pair.follower();
-        pair.crash_with_message(lost, "a part of the data folder is gone");
+        pair.crash_with_message(lost, &data_lost());
         assert_eq!(pair.converge().summary.reason, Reason::QuorumLost);
         assert_eq!(pair.entries.len(), 2);
     }
@@ -894,6 +920,15 @@ mod tests {
             prop_assert_eq!(sim.pods.len(), wanted);
             prop_assert_eq!(sim.pvcs.len(), wanted);
             prop_assert!(sim.entries.iter().all(|entry| !entry.is_learner));
+        }
+    }
+
+    #[test]
+    fn network_is_blamed_only_for_members_that_seem_to_serve() {
+        let blames_network = |world: &World| next(world).summary.reason == Reason::MembersUnreachable;
+        let silent = [Down(1), Down(2), HourLater];
+        for gone in [PvcDeleted, PodUnready, PodStuck, PodTerminating, NoPod] {
+            assert_blocked_by(blames_network, &[&silent[..], &[PodTerminating(1)]].concat(), &[gone(2)]);
         }
     }
 }

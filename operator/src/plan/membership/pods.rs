@@ -11,6 +11,7 @@ use crate::desired::backup::origin::{BootstrapSource, MissingSource};
 use crate::desired::pod::PodParams;
 use crate::desired::{self, name};
 use crate::observe::{ClusterView, EtcdState, Member, World, pod};
+use crate::plan::placement;
 use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
 use crate::plan::rollout::{takeover, version};
 use crate::plan::storage::{offline_expansion, quota, volume};
@@ -62,6 +63,7 @@ pub fn desired_pod(world: &World, member: &Member) -> Pod {
     if let Some(revert) = takeover::revert(world, member, &image) {
         desired::pod::add_revert_container(&mut pod, revert);
     }
+    placement::constrain(world, member, &mut pod);
     world.platform.apply(pod)
 }
 
@@ -123,14 +125,6 @@ pub fn unready_timeout(world: &World, pod: &Pod) -> SignedDuration {
 pub fn has_stale_certificates(world: &World, pod: &Pod) -> bool {
     let is_current = |hash: &String| pod.annotations().get(label::CERTIFICATES) == Some(hash);
     pod.metadata.deletion_timestamp.is_none() && world.certificates.hash.as_ref().is_some_and(|hash| !is_current(hash))
-}
-
-/// Returns whether the pod lacks the cluster autoscaler's `safe-to-evict` annotation. Release 82d7c89 created pods
-/// without it.
-pub fn blocks_autoscaler(world: &World, pod: &Pod) -> bool {
-    desired::pod::is_safe_to_evict(&world.cluster)
-        && !pod::is_terminating(pod)
-        && !pod.annotations().contains_key(label::EVICTABLE)
 }
 
 /// Returns false if disaster recovery requires this member to stay stopped. Only the member chosen for

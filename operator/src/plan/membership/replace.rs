@@ -13,28 +13,33 @@ use crate::observe::{ClusterView, Member, MemberEntry, World, pod};
 use crate::plan::rollout::rolling_update;
 use crate::plan::step::{Decision, Step, Summary};
 
-/// Substrings of a termination message that indicate missing or corrupt data. Used for servers that report no exit
-/// reason: etcd, and Quorate releases up to 90d04af5. They must match those servers' wording exactly.
-const DATA_LOST: [&str; 5] = [
-    "a part of the data folder is gone",
-    "the log of this member can't be used",
-    "the store of this member can't be used",
-    "has already been bootstrapped",
-    "has been permanently removed from the cluster",
-];
-
-/// Substrings of a termination message that indicate a transient error, so the data may be intact.
-const TRANSIENT_ERRORS: [&str; 4] = ["(os error", "io error", "permission denied", "no space left on device"];
+/// What etcd and Quorate log when the cluster has removed a member.
+const REMOVED: &str = "has been permanently removed from the cluster";
+/// What etcd logs when a member that has run before starts without data. Unlike Quorate, it reports no exit reason.
+const ALREADY_BOOTSTRAPPED: &str = "has already been bootstrapped";
+/// Part of the message of a server that exits because of `--on-data-loss=stop`.
+const STOPPED_BY_POLICY: &str = "this member has lost a part of its data";
 
 /// Returns whether a termination message reports data loss.
 fn reports_data_loss(message: &str) -> bool {
     if let Some(reason) = exit::Reason::of(message) {
         return reason == exit::Reason::DataLost;
     }
-    let message = message.to_lowercase();
-    let is_transient =
-        TRANSIENT_ERRORS.iter().any(|text| message.contains(text)) && !message.contains("no such file or directory");
-    DATA_LOST.iter().any(|loss| message.contains(loss)) && !is_transient
+    message.contains(REMOVED) || message.contains(ALREADY_BOOTSTRAPPED)
+}
+
+/// Returns the evidence of a server that found corruption while it ran, and exited. That counts even after its restart:
+/// a large member doesn't verify its data at startup, and a small one may rebuild its store on the same disk.
+fn corruption_while_running(pod: &Pod) -> Option<String> {
+    let is_match = |message: &String| message.contains(STOPPED_BY_POLICY) && !reports_data_loss(message);
+    pod::exit_message(pod).filter(is_match).map(|message| pod::last_line(&message))
+}
+
+/// Returns the server's own report of corrupt or incomplete data.
+pub fn corruption(pod: &Pod) -> Option<String> {
+    let at_start =
+        pod::last_exit_message(pod).filter(|message| reports_data_loss(message) && !message.contains(REMOVED));
+    at_start.map(|message| pod::last_line(&message)).or_else(|| corruption_while_running(pod))
 }
 
 pub fn delete_pod(pod: &Pod) -> Step {
@@ -63,7 +68,8 @@ pub fn mark_failed_member(world: &World, view: &ClusterView) -> Option<Decision>
     let mut blocked = None;
     // Skip members that are already marked for removal. They may keep running until replacements have joined.
     let remaining = world.members.iter().filter(|member| member.object.spec.leaves.is_none());
-    for (member, entry) in remaining.filter_map(|member| Some((member, member.entry(&view.entries)?))) {
+    let entries = remaining.filter_map(|member| Some((member, member.entry(&view.entries)?)));
+    for (member, entry) in entries.filter(|(_, entry)| !entry.is_learner) {
         let why = match (diagnose(world, view, member, entry), auto) {
             (None, _) | (_, Auto::Disabled) | (Some(MemberFailure::Unreachable(_)), Auto::DataLoss) => continue,
             (Some(MemberFailure::DataLost(why)), Auto::DataLoss | Auto::All) => why,
@@ -93,6 +99,9 @@ pub fn data_loss_reason(world: &World, view: &ClusterView, member: &Member, entr
 }
 
 fn diagnose(world: &World, view: &ClusterView, member: &Member, entry: &MemberEntry) -> Option<MemberFailure> {
+    if let Some(evidence) = member.pod.as_ref().and_then(corruption_while_running) {
+        return Some(MemberFailure::DataLost(evidence));
+    }
     if view.is_ready(entry.id) {
         return None;
     }
@@ -145,19 +154,11 @@ mod tests {
     use crate::plan::fixture::guards::*;
 
     #[test]
-    fn missing_files_mean_data_loss_unless_exit_reason_overrides() {
-        let unusable = "failed to start the member: the log of this member can't be used";
+    fn exit_reason_decides_on_data_loss_and_wording_only_for_etcd() {
         for (message, is_lost) in [
-            (format!("{unusable}: it was cut"), true),
-            (format!("{unusable}: failed to open 0.wal: Permission denied (os error 13)"), false),
-            (format!("{unusable}: failed to read 0.wal: Input/output error (os error 5)"), false),
-            (
-                "the store of this member can't be used: IO error: While lock file: Resource temporarily unavailable"
-                    .to_owned(),
-                false,
-            ),
-            ("the store of this member can't be used: IO error: No such file or directory: 9.sst".to_owned(), true),
-            (exit::Reason::Other.before(unusable), false),
+            ("member 1f has already been bootstrapped".to_owned(), true),
+            ("open 0.wal: permission denied".to_owned(), false),
+            (exit::Reason::Other.before("member 1f has already been bootstrapped"), false),
             (exit::Reason::DataLost.before("any text"), true),
         ] {
             assert_eq!(reports_data_loss(&message), is_lost, "{message}");
@@ -225,5 +226,16 @@ mod tests {
         let crashing = With(|world| set_unready(world, 2, json!({"lastState": {"terminated": {"exitCode": 1}}})));
         let other_outdated = With(|world| world.members[1].pod.as_mut().unwrap().metadata.annotations = None);
         assert_blocked_by(has_step(mark_failed_member), &[crashing, Down(2), HourLater], &[other_outdated]);
+    }
+
+    #[test]
+    fn server_stops_on_data_loss_wherever_the_operator_decides() {
+        let stops =
+            |world: &World| json!(pods::desired_pod(world, &world.members[0])).to_string().contains("ON_DATA_LOSS");
+        let own_flag = With(|world| world.cluster.spec.etcd.extra_args.push("--on-data-loss=replace".to_owned()));
+        assert_blocked_by(stops, &[], &[Replicas(1), Replicas(2), own_flag]);
+        assert_allowed_by(stops, &[Replicas(1)], &[Repair(Auto::Disabled), Spanning]);
+        assert_allowed_by(has_step(rolling_update::next), &[Voters(2)], &[Repair(Auto::Disabled), Replicas(3)]);
+        assert!(!has_step(rolling_update::next)(&world_with(&[Replicas(1)])));
     }
 }

@@ -10,6 +10,7 @@ use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
 use crate::crd::storage::Policy;
 use crate::observe::{ClusterView, EtcdState, Member, MemberEntry, World, pod};
+use crate::plan::placement;
 use crate::plan::step::{Decision, Step, Summary};
 use crate::plan::storage::deleted_pvc;
 
@@ -48,7 +49,7 @@ fn reclaim_policy(world: &World, member: &Member, why: Leaves) -> Policy {
     let reclaim = &world.cluster.spec.storage.reclaim;
     match why {
         // The member has never served, so its volume contains nothing that the others lack.
-        Leaves::Replaced if member.object.spec.begins == Begins::Joining => Policy::Delete,
+        Leaves::Replaced | Leaves::ScaleDown if member.object.spec.begins == Begins::Joining => Policy::Delete,
         Leaves::ScaleDown => reclaim.on_scale_down,
         Leaves::Replaced => reclaim.on_replace,
         // `restore::delete_retired` deletes pre-restore members, using the EtcdRestore's policy.
@@ -179,15 +180,7 @@ pub fn voters_in_zone(world: &World, view: &ClusterView, entry: &MemberEntry) ->
 /// ready members, members in a zone with few others, members alone on their node, and older members.
 fn keep_priority(world: &World, view: &ClusterView, entry: &MemberEntry) -> impl Ord + use<> {
     let member = world.member_of(entry);
-    let node = member.and_then(|member| member.pod.as_ref()?.spec.as_ref()?.node_name.clone());
-    let shares_node = node.is_some()
-        && world
-            .members
-            .iter()
-            .filter_map(|member| member.pod.as_ref()?.spec.as_ref()?.node_name.clone())
-            .filter(|other| Some(other) == node.as_ref())
-            .count()
-            > 1;
+    let shares_node = member.is_some_and(|member| placement::shares_node(world, member));
     let created = member.and_then(|member| member.object.metadata.creation_timestamp.as_ref().map(|time| time.0));
     let in_zone = voters_in_zone(world, view, entry);
     let (is_leader, is_ready) = (view.leader() == entry.id, view.is_ready(entry.id));

@@ -8,12 +8,14 @@ use kube::ResourceExt;
 use super::{peer_tls, pods, quorum_rules, replace};
 use crate::crd::condition::Reason;
 use crate::crd::member::Leaves;
+use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
 use crate::desired;
 use crate::desired::backup::origin::{BootstrapSource, MissingSource};
-use crate::observe::{ClusterView, Member, World, job, pod};
+use crate::observe::{ClusterView, Member, MemberEntry, World, job, pod};
+use crate::plan::rollout::rolling_update;
 use crate::plan::step::{Decision, Step, Summary};
-use crate::plan::storage::deleted_pvc;
+use crate::plan::storage::{deleted_pvc, replacement};
 
 /// Bootstraps a new cluster by creating its first EtcdMember.
 pub fn bootstrap(world: &World) -> Decision {
@@ -85,7 +87,7 @@ fn scaling_up(message: String) -> Summary {
 }
 
 /// Copies a member's id from etcd's member list into its EtcdMember. This also covers a lost MemberAdd response, an
-/// operator crash, and a member that rejoined with a new id after data loss.
+/// operator crash, and a server that has replaced itself after data loss.
 pub fn record_member_id(world: &World, view: &ClusterView) -> Option<Decision> {
     let (member, entry) = world.members.iter().find_map(|member| {
         let entry = member.entry(&view.entries)?;
@@ -134,6 +136,46 @@ fn learner_timeout(world: &World) -> SignedDuration {
     SignedDuration::from_secs(world.cluster.spec.repair.learner_timeout_seconds) + world.database_read_time()
 }
 
+fn has_caught_up(view: &ClusterView, learner: &MemberEntry) -> bool {
+    !learner.name.is_empty() && view.has_caught_up(learner.id)
+}
+
+/// Returns whether a new member can't start for a cause that would stop its successor too, such as a missing image or
+/// the lack of a node.
+fn needs_user(world: &World, member: &Member) -> bool {
+    let Some(pod) = &member.pod else { return pods::wants_pod(world, member) };
+    member.blocked_reason(world.now).is_some()
+        && !pod::is_terminating(pod)
+        && pod::pv_affinity_conflict_since(pod).is_none()
+        && !rolling_update::has_stale_spec(world, member)
+}
+
+/// Returns why another member should join in place of this learner.
+fn learner_failure(world: &World, view: &ClusterView, member: &Member, entry: &MemberEntry) -> Option<String> {
+    if member.would_lose_data() {
+        return Some("its PVC was deleted".to_owned());
+    }
+    if has_caught_up(view, entry) {
+        return None;
+    }
+    if let Some(why) = replace::data_loss_reason(world, view, member, entry) {
+        return Some(why);
+    }
+    if entry.name.is_empty() && !pods::may_start_empty(member) && member.pod.as_ref().is_some_and(pod::is_crashing) {
+        return Some("it was recreated from a PVC on which it had never started".to_owned());
+    }
+    if needs_user(world, member) {
+        let is_outdated = replacement::is_outdated(world, member);
+        return is_outdated.then(|| "its PVC doesn't match spec.storage".to_owned());
+    }
+    // The time that the learner has waited for a node or an image doesn't count.
+    let since =
+        member.pod.as_ref().and_then(pod::last_start).or_else(|| Some(member.object.creation_timestamp()?.0))?;
+    let timeout = learner_timeout(world);
+    (world.now.duration_since(since) > timeout)
+        .then(|| format!("it has not caught up within {} s, see spec.repair.learnerTimeoutSeconds", timeout.as_secs()))
+}
+
 /// Promotes the learner, marks it for removal, or waits for it to catch up.
 pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
     let (entry, member) = view.learners().find_map(|entry| Some((entry, world.member_of(entry)?)))?;
@@ -142,27 +184,21 @@ pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
         let step = Step::MarkForRemoval { member: name.clone(), reason: Leaves::ScaleDown };
         return Some(scaling_up(format!("{name} is no longer needed")).with_step(step));
     }
-    if member.would_lose_data() {
-        let step = Step::MarkForRemoval { member: name.clone(), reason: Leaves::Replaced };
-        let message = format!("{name} is replaced by another member (its PVC was deleted)");
+    if let Some(why) = learner_failure(world, view, member, entry) {
+        if world.cluster.spec.repair.auto == Auto::Disabled {
+            let message = format!("{name} can't join ({why}), but spec.repair.auto is Disabled: set it to DataLoss");
+            return Some(Summary::new(Phase::Degraded, Reason::MembersMissing, message).waiting());
+        }
+        let message = format!("{name} is replaced by another member ({why})");
+        let step = Step::MarkForRemoval { member: name, reason: Leaves::Replaced };
         return Some(Summary::new(Phase::Changing, Reason::Replacing, message).with_step(step));
     }
-    if entry.name.is_empty() || !view.has_caught_up(entry.id) {
-        let since = member.object.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        let timeout = learner_timeout(world);
-        let why = if since.is_some_and(|since| world.now.duration_since(since) > timeout) {
-            Some(format!("it has not caught up within {} s, see spec.repair.learnerTimeoutSeconds", timeout.as_secs()))
-        } else {
-            replace::data_loss_reason(world, view, member, entry)
-        };
-        if let Some(why) = why {
-            let message = format!("{name} is replaced by another member ({why})");
-            let step = Step::MarkForRemoval { member: name, reason: Leaves::Replaced };
-            return Some(Summary::new(Phase::Changing, Reason::Replacing, message).with_step(step));
-        }
+    if !has_caught_up(view, entry) {
         let what = if entry.name.is_empty() { "start" } else { "catch up" };
-        let blocker = member.blocked_suffix(world.now);
-        return Some(scaling_up(format!("waiting for {name} to {what}{blocker}")).waiting());
+        let waiting = scaling_up(format!("waiting for {name} to {what}{}", member.blocked_suffix(world.now))).waiting();
+        // The learner may wait for the user indefinitely, which must not hold up the repair of a voter.
+        let repair = || replace::mark_failed_member(world, view).filter(|decision| decision.step.is_some());
+        return Some(needs_user(world, member).then(repair).flatten().unwrap_or(waiting));
     }
     if !quorum_rules::can_promote(view, entry.id) {
         return Some(
@@ -244,5 +280,18 @@ mod tests {
             &[long_timeout, Learner(2), Down(2), PodUnready(2), HourLater],
             &[NoPvc(2)],
         );
+    }
+
+    #[test]
+    fn learner_is_not_replaced_if_its_successor_would_fail_too_or_repair_is_disabled() {
+        let late = [Learner(2), Joining(2), Down(2), HourLater];
+        assert_blocked_by(plans("Dismiss"), &late, &[PodStuck(2), NoPod(2), Repair(Auto::Disabled)]);
+        let new_class = With(|world| world.cluster.spec.storage.storage_class_name = Some("fast".to_owned()));
+        assert_allowed_by(plans("Dismiss"), &[&late[..], &[PodStuck(2)]].concat(), &[new_class]);
+    }
+
+    #[test]
+    fn stuck_learner_does_not_hold_up_the_replacement_of_a_voter() {
+        assert_allowed_by(plans("Dismiss"), &[Voters(5), Learner(4), Down(4), PodStuck(4), Down(3)], &[NoPvc(3)]);
     }
 }

@@ -1,9 +1,10 @@
-//! Bootstraps a cluster from the retained PVCs of a deleted EtcdCluster of the same name (`bootstrap.volumes`). Members
-//! keep their names and data. If a quorum of them has PVCs, no write is lost. Otherwise the user can consent to
-//! [disaster recovery](super::quorum_loss).
+//! Bootstraps a cluster from the retained PVCs of a deleted EtcdCluster of the same name, unless `bootstrap` names
+//! another source. Members keep their names and data. If a quorum of them has PVCs, no write is lost. Otherwise the user
+//! can consent to [disaster recovery](super::quorum_loss).
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 
@@ -12,6 +13,7 @@ use crate::crd::condition::Reason;
 use crate::crd::label;
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
+use crate::crd::storage::Policy;
 use crate::desired::{self, name};
 use crate::observe::{EndpointStatus, EtcdState, Member, World};
 use crate::plan::membership::pods;
@@ -25,15 +27,24 @@ fn bootstrapping(message: String) -> Summary {
     Summary::new(Phase::Forming, Reason::Restoring, message)
 }
 
-/// Returns `bootstrap.volumes`, or what `bootstrap.auto` implies, unless the cluster has already formed.
+/// Returns `bootstrap.volumes`, unless the cluster has already formed. It is implied if there are PVCs, and `bootstrap`
+/// is `auto` or unset.
 fn pending_spec(world: &World) -> Option<&Volumes> {
     static ALL: Volumes = Volumes { claims: Vec::new() };
+    let spec = &world.cluster.spec;
+    if world.cluster.formed_id().is_some() {
+        return None;
+    }
     let has_pvcs = match world.members.first() {
-        Some(member) => !pods::may_start_empty(member),
-        None => world.has_volumes() && candidates(world).next().is_some(),
+        // Adopted orphans have the token of an earlier EtcdCluster.
+        Some(member) => {
+            let recreated = desired::member::from_retained_pvc(&world.cluster, &member.name());
+            !pods::may_start_empty(member) && member.object.spec.token == recreated.spec.token
+        }
+        None => world.has_volumes() && (candidates(world).next().is_some() || last_copies(world).next().is_some()),
     };
-    let implied = world.cluster.spec.auto_bootstrap().filter(|_| has_pvcs).map(|_| &ALL);
-    world.cluster.spec.kept_volumes().or(implied).filter(|_| world.cluster.formed_id().is_none())
+    let is_implied = has_pvcs && (spec.bootstrap.is_none() || spec.auto_bootstrap().is_some());
+    spec.kept_volumes().or(is_implied.then_some(&ALL))
 }
 
 /// Returns whether the cluster is forming from retained PVCs.
@@ -41,15 +52,32 @@ pub fn is_in_progress(world: &World) -> bool {
     pending_spec(world).is_some()
 }
 
-/// Returns the retained PVCs. `bootstrap.auto` skips those of removed members, and those that Kubernetes is about to
-/// delete with their owner.
+/// Returns the retained PVCs. Without `bootstrap.volumes`, skips those of removed members, and those that Kubernetes is
+/// about to delete with their owner.
 fn candidates(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
-    let is_auto = world.cluster.spec.auto_bootstrap().is_some();
-    let is_stale = |pvc: &PersistentVolumeClaim| {
-        let has = |annotation| pvc.annotations().contains_key(annotation);
-        has(label::REMOVED) && !has(label::DATA_OF) || !pvc.owner_references().is_empty()
-    };
-    world.retained_pvcs.iter().filter(move |pvc| !is_auto || !is_stale(pvc))
+    let is_explicit = world.cluster.spec.kept_volumes().is_some();
+    world.retained_pvcs.iter().filter(move |pvc| is_explicit || !is_removed(pvc) && pvc.owner_references().is_empty())
+}
+
+fn is_removed(pvc: &PersistentVolumeClaim) -> bool {
+    pvc.annotations().contains_key(label::REMOVED) && !pvc.annotations().contains_key(label::DATA_OF)
+}
+
+/// Returns the PVCs of removed members, if nothing else may have the data: there is no store to start from, and the
+/// data wasn't meant to be deleted with the cluster.
+fn last_copies(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
+    let spec = &world.cluster.spec;
+    let may_be_last = spec.bootstrap.is_none() && spec.storage.reclaim.on_delete == Policy::Retain;
+    world.retained_pvcs.iter().filter(move |pvc| may_be_last && is_removed(pvc) && pvc.owner_references().is_empty())
+}
+
+fn names<'a>(pvcs: impl Iterator<Item = &'a PersistentVolumeClaim>) -> String {
+    pvcs.map(ResourceExt::name_any).collect::<Vec<_>>().join(", ")
+}
+
+fn delete_command(world: &World) -> String {
+    let (namespace, name) = (world.cluster.namespace().unwrap_or_default(), world.cluster.name_any());
+    format!("`kubectl delete pvc --namespace {namespace} --selector {}={name}`", label::CLUSTER)
 }
 
 /// Returns the retained PVCs to mark as [`label::SUPERSEDED`], in the reconcile in which the cluster forms.
@@ -74,9 +102,12 @@ pub fn next(world: &World) -> Option<Decision> {
             )
         }
         Err(why) if world.members.is_empty() => {
-            let message = match world.cluster.spec.auto_bootstrap() {
-                Some(_) => format!("bootstrap.auto: {why}. Or delete these PVCs, to start from the store"),
-                None => format!("bootstrap.volumes: {why}"),
+            let message = match &world.cluster.spec.bootstrap {
+                Some(bootstrap) if bootstrap.auto.is_some() => {
+                    format!("bootstrap.auto: {why}. Or delete these PVCs, to start from the store")
+                }
+                Some(_) => format!("bootstrap.volumes: {why}"),
+                None => format!("{why}. Or discard their data and start empty: {}", delete_command(world)),
             };
             Some(Summary::new(Phase::Invalid, Reason::Restoring, message).waiting())
         }
@@ -109,15 +140,20 @@ fn select<'a>(world: &'a World, spec: &Volumes) -> Result<Vec<&'a PersistentVolu
     // members that were removed from their cluster.
     let known: Vec<_> = origins.iter().filter(|(origin, _)| origin.is_some()).map(|(_, pvcs)| pvcs).collect();
     match known.as_slice() {
-        [pvcs] if world.cluster.spec.auto_bootstrap().is_some() && pvcs.iter().any(|pvc| is_superseded(pvc)) => {
+        [pvcs] if world.cluster.spec.kept_volumes().is_none() && pvcs.iter().any(|pvc| is_superseded(pvc)) => {
             Err(format!(
-                "a later EtcdCluster {cluster} has run without the PVCs {}, so the store may be newer. To use them, \
+                "a later EtcdCluster {cluster} has run without the PVCs {}, so its data may be newer. To use them, \
                  create this EtcdCluster again with bootstrap.volumes",
-                pvcs.iter().map(|pvc| pvc.name_any()).collect::<Vec<_>>().join(", ")
+                names(pvcs.iter().copied())
             ))
         }
         [pvcs] => Ok(pvcs.to_vec()),
         [] if !world.members.is_empty() => Ok(Vec::new()),
+        _ if origins.is_empty() && last_copies(world).next().is_some() => Err(format!(
+            "an earlier EtcdCluster {cluster} has left only PVCs of removed members, whose data is outdated: {}. To use \
+             one, create this EtcdCluster again with its name in bootstrap.volumes.claims",
+            names(last_copies(world))
+        )),
         _ if origins.is_empty() => Err(format!("no earlier EtcdCluster {cluster} has left PVCs in this namespace")),
         _ => Err(ambiguous(&origins)),
     }
@@ -126,11 +162,10 @@ fn select<'a>(world: &'a World, spec: &Volumes) -> Result<Vec<&'a PersistentVolu
 /// Builds an error message that lists the PVCs by their original cluster.
 fn ambiguous(origins: &BTreeMap<Option<&String>, Vec<&PersistentVolumeClaim>>) -> String {
     let lists = origins.iter().map(|(origin, pvcs)| {
-        let names: Vec<String> = pvcs.iter().map(|pvc| pvc.name_any()).collect();
         let what = if origin.is_some() { "of one cluster" } else { "of unknown clusters" };
         let newest = pvcs.iter().filter_map(|pvc| pvc.creation_timestamp()).max();
         let since = newest.map(|time| format!(" (the newest was created at {})", time.0)).unwrap_or_default();
-        format!("{what}: {}{since}", names.join(", "))
+        format!("{what}: {}{since}", names(pvcs.iter().copied()))
     });
     format!(
         "it isn't clear which PVCs belong together. {CHOOSE_PVCS_ADVICE} ({})",
@@ -162,10 +197,22 @@ pub fn wait(world: &World, why: &str) -> Option<Decision> {
     let mut message = format!("waiting for a quorum of the earlier members{why}");
     if cluster_ids(world).len() > 1 {
         message += &format!(". Their PVCs have the data of different clusters. {CHOOSE_PVCS_ADVICE}");
-    } else if world.cluster.spec.auto_bootstrap().is_some() {
-        message += ". If their volumes are lost, delete this EtcdCluster, then its PVCs, and create it again";
+    } else if world.members.iter().all(|member| !member.has_live_pvc() && member.retained_pv().is_none()) {
+        message += ". Their PVCs were deleted: to start without them, delete this EtcdCluster and create it again";
+    } else if world.cluster.spec.kept_volumes().is_none() && is_overdue(world) {
+        message += ". Only if their volumes are lost, delete this EtcdCluster, then its PVCs, and create it again: all \
+                    data on them is lost then";
     }
     Some(bootstrapping(message).waiting())
+}
+
+/// Returns whether the recreated members have had the time to start, and none of them responds.
+fn is_overdue(world: &World) -> bool {
+    let timeout = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
+    let created = world.members.iter().filter_map(|member| member.object.creation_timestamp()).max();
+    created.is_some_and(|time| world.now.duration_since(time.0) > timeout)
+        && pods::starting(world).next().is_none()
+        && world.members.iter().all(is_unidentified)
 }
 
 /// Returns the cluster ids that the members report.
@@ -195,10 +242,12 @@ mod tests {
     use kube::ResourceExt;
     use serde_json::{Value, json};
 
+    use crate::crd::condition::Reason;
     use crate::crd::label;
     use crate::crd::status::Phase;
     use crate::crd::v1alpha1::EtcdClusterStatus;
     use crate::observe::{EndpointStatus, EtcdState, ProbeFailure, World};
+    use crate::plan::Decision;
     use crate::plan::fixture::guards::*;
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::membership::pods;
@@ -232,6 +281,51 @@ mod tests {
         sim.scale(5);
         sim.converge();
         assert_eq!(sim.entries.len(), 5);
+    }
+
+    #[test]
+    fn reapplied_manifest_returns_its_data_until_the_pvcs_are_deleted() {
+        let mut sim = Sim::converged(3);
+        let (before, entries) = (names(&sim), sim.entries.clone());
+        recreate_cluster(&mut sim, Value::Null);
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
+        assert_eq!((names(&sim), &sim.entries), (before, &entries));
+        recreate_cluster(&mut sim, Value::Null);
+        sim.pvcs.clear();
+        assert_eq!(sim.reconcile(Fault::None).summary.reason, Reason::Forming);
+    }
+
+    #[test]
+    fn reapplied_manifest_waits_beside_pvcs_that_it_cannot_use() {
+        for (key, value) in [(label::REMOVED, "true"), (label::SUPERSEDED, "true"), (label::DATA_OF, "")] {
+            let mut sim = Sim::converged(3);
+            for (name, pvc) in &mut sim.pvcs {
+                let value = if value.is_empty() { name } else { value };
+                pvc.annotations_mut().insert(key.to_owned(), value.to_owned());
+                pvc.annotations_mut().retain(|other, _| key != label::REMOVED || other != label::DATA_OF);
+            }
+            recreate_cluster(&mut sim, Value::Null);
+            let Decision { step, summary, .. } = sim.reconcile(Fault::None);
+            assert!(step.is_none() && summary.message.contains("start empty: `kubectl delete pvc"), "{summary:?}");
+        }
+    }
+
+    #[test]
+    fn pvc_of_a_first_member_that_never_started_is_deleted_with_its_cluster() {
+        let mut sim = Sim::new(3);
+        sim.set_image_missing(true);
+        sim.reconcile(Fault::None);
+        sim.tick();
+        recreate_cluster(&mut sim, Value::Null);
+        assert_eq!((sim.pvcs.len(), sim.reconcile(Fault::None).summary.reason), (1, Reason::Forming));
+    }
+
+    #[test]
+    fn deleting_the_pvcs_is_suggested_only_after_no_member_has_started_for_long() {
+        let suggests = |world: &World| from_pvcs::wait(world, "").unwrap().summary.message.contains("then its PVCs");
+        let silent = [Voters(1), Unformed, Down(0), NoQuorum, NoId(0)];
+        assert_allowed_by(suggests, &[&silent[..], &[PodStuck(0)]].concat(), &[HourLater]);
+        assert!(!suggests(&world_with(&silent)) && !suggests(&world_with(&[Unformed, NoQuorum, HourLater])));
     }
 
     #[test]

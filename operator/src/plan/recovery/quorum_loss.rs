@@ -1,5 +1,5 @@
 //! Disaster recovery from permanent quorum loss. The user consents by quoting the cluster id. The surviving member with
-//! the highest commit index then restarts with `--force-new-cluster`, and the other members are recreated.
+//! the newest Raft log then restarts with `--force-new-cluster`, and the other members are recreated.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub fn consent_instructions(world: &World) -> String {
         .unwrap_or_default();
     format!(
         "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: the survivor with the \
-         highest commit index then starts a new cluster, and everything that only the others had is lost"
+         newest Raft log then starts a new cluster, and everything that only the others had is lost"
     )
 }
 
@@ -114,7 +114,7 @@ fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Deci
             None => {
                 let with_data = world.members.iter().filter(|member| has_data(member)).map(Member::name);
                 format!(
-                    "no member responds, so the operator can't tell which one has the highest commit index: bring one \
+                    "no member responds, so the operator can't tell which one has the newest Raft log: bring one \
                      back, or name the survivor in spec.recovery.survivor ({}); everything that only the others had is \
                      lost then",
                     with_data.collect::<Vec<_>>().join(", ")
@@ -141,14 +141,19 @@ pub fn is_outage_sustained(world: &World) -> bool {
     is_sustained(condition::AVAILABLE) && is_sustained(condition::PROGRESSING)
 }
 
-/// Returns the voter with the highest commit index. The term only breaks ties, because voting raises a member's term
-/// regardless of its Raft log.
+/// Returns the voter whose Raft log ends with the highest term, and then with the highest index. Its log has every
+/// acknowledged write that any of them has, even if it hasn't learned yet that the write is committed.
+///
+/// Falls back to the commit index if a server doesn't report its last entry, as with etcd's image. The current term only
+/// breaks ties, because voting raises it regardless of the Raft log.
 fn most_up_to_date<'a>(world: &'a World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<&'a Member> {
     let candidates = world.members.iter().filter_map(|member| {
         let status = statuses.get(&member.id()?).filter(|status| !status.is_learner)?;
         Some((status, member))
     });
-    candidates.max_by_key(|(status, _)| (status.committed, status.term)).map(|(_, member)| member)
+    let are_logs_known = candidates.clone().all(|(status, _)| status.last_entry.is_some());
+    let rank = |status: &EndpointStatus| (status.last_entry.filter(|_| are_logs_known), status.committed, status.term);
+    candidates.max_by_key(|(status, _)| rank(status)).map(|(_, member)| member)
 }
 
 /// Stops all other members and restarts the survivor alone. Otherwise the others could form their own quorum (split
@@ -287,6 +292,25 @@ mod tests {
         assert_eq!(sim.pvcs.len(), 9);
         let recovery = sim.cluster.status.as_ref().unwrap().recovery.clone().unwrap();
         assert_eq!((recovery.number, recovery.survivor, recovery.is_done), (1, survivor, true));
+    }
+
+    /// A follower learns that an acknowledged write is committed only with the leader's next message.
+    #[test]
+    fn survivor_has_the_newest_log_if_all_logs_are_known() {
+        let mut world = world_with(&[Voters(5), Down(2), Down(3), Down(4), NoQuorum]);
+        status_mut(&mut world, 1).committed += 5;
+        for (first, second, survivor) in [
+            (Some("2:1010"), Some("2:1005"), 0),
+            (Some("3:1006"), Some("2:1020"), 0),
+            (Some("2:1010"), Some("2:1011"), 1),
+            (Some("2:1002"), None, 1),
+        ] {
+            status_mut(&mut world, 0).last_entry = first.map(|position| position.parse().unwrap());
+            status_mut(&mut world, 1).last_entry = second.map(|position| position.parse().unwrap());
+            let statuses = failure_mut(&mut world).statuses.clone();
+            let chosen = super::most_up_to_date(&world, &statuses).unwrap();
+            assert_eq!(chosen.name(), world.members[survivor].name(), "{first:?} {second:?}");
+        }
     }
 
     /// A higher term doesn't imply newer data: merely voting in a failed election raises a member's term.

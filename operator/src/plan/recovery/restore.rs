@@ -47,14 +47,7 @@ fn last_restore(world: &World) -> Option<&str> {
 /// the start of a restore or during its rollback.
 fn new_members(world: &World) -> impl Iterator<Item = &Member> {
     let restore = last_restore(world);
-    // Fallback for a restore started by operator release 82d7c89, which didn't record which EtcdRestore replaced a
-    // member. Once all old pods are gone, a member counts as new if its `spec.incarnation` (the uid of the restore that
-    // created it) differs from an old member's.
-    let unannotated = world.retired.first().filter(|_| world.retired.iter().all(|old| old.pod.is_none()));
-    world.members.iter().filter(move |member| match (restore, &member.object.spec.incarnation) {
-        (Some(restore), incarnation) => incarnation.as_deref() == Some(restore),
-        (None, incarnation) => unannotated.is_some_and(|old| old.object.spec.incarnation != *incarnation),
-    })
+    world.members.iter().filter(move |member| restore.is_some() && member.object.spec.incarnation.as_deref() == restore)
 }
 
 /// Returns whether clients may have written to the new cluster.
@@ -378,10 +371,6 @@ mod tests {
     fn rollback_discards_only_members_that_restore_created() {
         let is_discarded = for_member(0, super::is_rolled_back);
         assert_allowed_by(is_discarded, &[Voters(2), Retired(1), Forming(0)], &[Restored(0)]);
-        // The first release didn't record which EtcdRestore replaces a member.
-        let unannotated = With(|world| world.members[1].object.annotations_mut().clear());
-        assert_allowed_by(is_discarded, &[Voters(2), Retired(1), unannotated, Forming(0), NoPod(1)], &[Restored(0)]);
-        assert_allowed_by(is_discarded, &[Voters(2), Retired(1), unannotated, Forming(0), Restored(0)], &[NoPod(1)]);
     }
 
     #[test]

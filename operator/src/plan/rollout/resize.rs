@@ -28,14 +28,6 @@ pub fn step(world: &World, member: &Member) -> Option<Step> {
     })
 }
 
-/// Returns the value of [`label::RESIZABLE`] for a current pod of an earlier release, which lacks it.
-pub fn missing_annotation(world: &World, member: &Member) -> Option<String> {
-    let found = member.pod.as_ref().filter(|found| !found.annotations().contains_key(label::RESIZABLE))?;
-    let mut desired = pods::desired_pod(world, member);
-    let is_current = pod::spec_hash(found) == pod::spec_hash(&desired);
-    desired.annotations_mut().remove(label::RESIZABLE).filter(|_| is_current)
-}
-
 /// Returns the conditions that tell of a resize that the kubelet hasn't finished.
 fn unfinished(member: &Member) -> impl Iterator<Item = &PodCondition> {
     let pods = member.pod.iter().filter(|found| !pod::is_terminating(found));

@@ -12,7 +12,7 @@ use crate::crd::label;
 use crate::crd::member::{Begins, Leaves};
 use crate::crd::status::Phase;
 use crate::crd::v1alpha1::EtcdClusterStatus;
-use crate::desired::pod::auto_bootstrap_hash;
+use crate::desired::pod::{auto_bootstrap_hash, would_replace_itself};
 use crate::observe::{ClusterView, Member, MemberEntry, World, pod};
 use crate::plan::membership::replace::delete_pod;
 use crate::plan::membership::{peer_tls, pods, quorum_rules, scale_down};
@@ -48,6 +48,13 @@ fn is_outdated(world: &World, member: &Member) -> bool {
         || resize::has_failed(world, member)
         || has_stale_spec(world, member) && !update::defers_restarts(world)
         || has_finished_fetching(world, member)
+        || lacks_data_loss_setting(world, member)
+}
+
+/// Returns whether the pod is current, except that it was created while the operator left replacements to the server.
+fn lacks_data_loss_setting(world: &World, member: &Member) -> bool {
+    let pod = member.pod.as_ref().filter(|pod| !pod::is_terminating(pod) && world.has_volumes());
+    pod.is_some_and(|pod| would_replace_itself(&world.cluster, pod)) && !has_stale_spec(world, member)
 }
 
 /// Returns whether the pod holds a PVC or a service account that only its fetch container needed.

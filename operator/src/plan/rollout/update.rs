@@ -34,8 +34,7 @@ pub fn effective_default_image(world: &World) -> &str {
 /// Returns the default image that was last applied, or `None` for a new cluster.
 fn applied_image(cluster: &EtcdCluster) -> Option<&str> {
     let status = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some())?;
-    // Prefer `status.image`. Use the default image recorded in `status.update` only if the spec has just changed. That
-    // record can be stale after a temporary operator downgrade, because release 82d7c89 doesn't write it.
+    // Prefer `status.image`. Use the default image recorded in `status.update` only if the spec has just changed.
     let has_changed = status.observed_generation != cluster.metadata.generation;
     // Until a takeover can start, `status.image` is still etcd's, which must not become the default.
     let is_takeover = cluster.takeover().is_some();
@@ -397,7 +396,6 @@ mod tests {
         assert_eq!(sim.step_kinds()[before..], ["DeletePod", "DeletePod", "HandOver", "DeletePod"]);
     }
 
-    /// Release 82d7c89 wrote no `status.update`, and restarted all clusters at once.
     #[test]
     fn operator_upgrade_without_update_status_defers_restarts() {
         for image in ["image:v3.7.3", NEW_IMAGE] {

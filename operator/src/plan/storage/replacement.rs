@@ -1,4 +1,5 @@
 //! Moves a cluster to another StorageClass or to smaller volumes. A PVC can do neither, so its member is replaced.
+//! A member that must [leave its node](crate::plan::placement) is replaced in the same way.
 
 use std::cmp::Reverse;
 
@@ -14,22 +15,26 @@ use crate::desired::pod::ZONE_LABEL;
 use crate::desired::requested_storage;
 use crate::observe::{ClusterView, Member, MemberEntry, World};
 use crate::plan::membership::{quorum_rules, scale_down};
+use crate::plan::placement;
 use crate::plan::step::{Decision, Step, Summary};
 
 fn remaining<'a>(world: &'a World, view: &'a ClusterView) -> impl Iterator<Item = &'a MemberEntry> {
     world.local_voters(view).filter(|entry| !world.is_marked_for_removal(entry))
 }
 
-fn is_outdated(world: &World, member: &Member) -> bool {
+/// Returns whether the spec asks for storage that the member's PVC can't provide.
+pub fn is_outdated(world: &World, member: &Member) -> bool {
     member.pvc.as_ref().is_some_and(|pvc| requested_storage::needs_new_pvc(&world.cluster, pvc))
 }
 
-/// Returns the next voter to replace: one from the zone with the most voters, and otherwise the leader last.
+/// Returns the next voter to replace: one that shares its node, then one from the zone with the most voters, and
+/// otherwise the leader last.
 fn outdated<'a>(world: &'a World, view: &'a ClusterView) -> Option<(&'a Member, &'a MemberEntry)> {
     let all = remaining(world, view).filter_map(|entry| Some((world.member_of(entry)?, entry)));
     all.filter(|(member, _)| is_outdated(world, member)).min_by_key(|(member, entry)| {
         let in_zone = scale_down::voters_in_zone(world, view, entry);
-        (view.is_ready(entry.id), Reverse(in_zone), entry.id == view.leader(), member.name())
+        let is_alone = !placement::shares_node(world, member);
+        (view.is_ready(entry.id), is_alone, Reverse(in_zone), entry.id == view.leader(), member.name())
     })
 }
 
@@ -62,17 +67,20 @@ pub fn surge(world: &World, view: &ClusterView) -> usize {
         rules.any(|rules| rules.required_during_scheduling_ignored_during_execution.iter().flatten().next().is_some())
     });
     let leaves_first = needs_node && world.desired_replicas() >= 3 || world.cluster.is_joining();
-    usize::from(outdated(world, view).is_some() && !leaves_first)
+    usize::from(outdated(world, view).is_some() && !leaves_first || placement::misplaced(world, view).is_some())
 }
 
 pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
-    let (member, entry) = outdated(world, view)?;
+    let ((member, entry), successor) = match outdated(world, view) {
+        Some(voter) => (voter, "whose PVC matches spec.storage"),
+        None => (placement::misplaced(world, view)?, "on another node, so that the quorum doesn't depend on one node"),
+    };
     let others_serve = view.voters().all(|other| other.id == entry.id || view.is_ready(other.id));
     let is_replaced = remaining(world, view).count() >= world.desired_replicas() + surge(world, view);
     if !is_replaced || !others_serve || !quorum_rules::can_remove(view, entry.id) {
         return None;
     }
-    let message = format!("{} is replaced by a member whose PVC matches spec.storage", member.name());
+    let message = format!("{} is replaced by a member {successor}", member.name());
     let step = Step::MarkForRemoval { member: member.name(), reason: Leaves::Replaced };
     Some(Summary::new(Phase::Changing, Reason::Replacing, message).with_step(step))
 }

@@ -40,6 +40,7 @@ pub fn check(world: &World, view: &ClusterView) -> Option<Decision> {
     let why = wrong_cluster(world, view)
         .or_else(|| unusable_peer(world, view))
         .or_else(|| view.is_password_wrong.then(|| "the members refuse the password in auth.rootSecret".to_owned()))
+        .or_else(|| unknown_root_password(world))
         .or_else(|| other_tokens(world, view))
         .or_else(|| lack_of_space(world, view))?;
     Some(Summary::new(Phase::Invalid, Reason::InvalidSpec, format!("bootstrap.join: {why}")).waiting())
@@ -79,6 +80,13 @@ fn unusable_peer(world: &World, view: &ClusterView) -> Option<String> {
         (needs_tls && !is_provided(world.cluster.spec.tls.peer.mode))
             .then(|| format!("{name} uses TLS at {urls}; give tls.peer the mode Secret or CertManager, with its CA"))
     })
+}
+
+/// After the join, the operator would give root a random password, and lock out the clients that use the present one.
+fn unknown_root_password(world: &World) -> Option<String> {
+    let auth = &world.cluster.spec.auth;
+    (auth.enabled && auth.root_secret.is_none())
+        .then(|| "auth.enabled would replace root's password; name a Secret with it in auth.rootSecret".to_owned())
 }
 
 /// The operator and the applications use one member's token with the others.
@@ -184,5 +192,14 @@ mod tests {
         sim.down = sim.entries.iter().map(|entry| entry.id).collect();
         let decision = sim.reconcile(Fault::None);
         assert_eq!((decision.step, decision.summary.reason), (None, Reason::MembersUnreachable));
+    }
+
+    #[test]
+    fn join_never_replaces_the_password_of_root() {
+        let mut sim = Sim::joining(3, 3);
+        sim.cluster.spec.auth.enabled = true;
+        assert!(check(&sim.world(), &sim.view()).unwrap().summary.message.contains("auth.rootSecret"));
+        sim.cluster.spec.auth.root_secret = Some("root".to_owned());
+        assert_eq!(check(&sim.world(), &sim.view()), None);
     }
 }
