@@ -131,22 +131,30 @@ pub async fn sync_pod_monitor(client: &Client, namespace: &str, world: &World) -
     let kind = desired::monitor::api_resource();
     let api: Api<kube::api::DynamicObject> = Api::namespaced_with(client.clone(), namespace, &kind);
     let name = world.cluster.name_any();
-    let result = match &world.cluster.spec.monitoring.pod_monitor {
-        Some(spec) => {
-            let monitor = desired::monitor::pod_monitor(&world.cluster, spec);
+    let is_in_spec = world.cluster.spec.monitoring.pod_monitor.is_some();
+    let wanted = desired::monitor::settings(&world.cluster, world.platform.pod_monitor_labels.as_ref());
+    let result = match (wanted, api.get_opt(&name).await) {
+        (_, Err(error)) => Err(error),
+        // The user's own PodMonitor may have the cluster's name.
+        (Some(_), Ok(Some(found))) if !is_in_spec && !desired::monitor::is_from_operator(&found) => Ok(()),
+        (Some(settings), _) => {
+            let monitor = desired::monitor::pod_monitor(&world.cluster, &settings);
             api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&monitor)).await.map(drop)
         }
-        None => match api.get_opt(&name).await {
-            Ok(Some(found)) if is_owned_by(&found, world.cluster.metadata.uid.as_deref()) => {
-                api.delete(&name, &DeleteParams::default()).await.map(drop)
-            }
-            found => found.map(drop),
-        },
+        (None, Ok(Some(found))) if is_owned_by(&found, world.cluster.metadata.uid.as_deref()) => {
+            api.delete(&name, &DeleteParams::default()).await.map(drop)
+        }
+        (None, Ok(_)) => Ok(()),
     };
     match result {
         Ok(()) => Ok(true),
         // For an unknown kind, the response has a status code but no reason.
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(false),
+        // The cluster matches its spec without this PodMonitor.
+        Err(error) if !is_in_spec && super::is_rejection(&error) => {
+            tracing::warn!(cluster = name, namespace, "the members aren't monitored: {}", super::format_error(&error));
+            Ok(false)
+        }
         Err(error) => Err(error),
     }
 }

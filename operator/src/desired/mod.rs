@@ -319,9 +319,24 @@ mod tests {
     }
 
     #[test]
-    fn pod_monitor_defaults_to_member_and_cluster_target_labels() {
-        let (endpoint, labels) = monitored("a", json!({}));
-        assert_eq!(endpoint, json!({"port": "metrics", "path": "/metrics"}));
+    fn cluster_gets_pod_monitor_with_default_labels_unless_it_has_its_own() {
+        let default = [("release".to_owned(), "stack".to_owned())].into();
+        for (own, default, expected) in [
+            (Value::Null, Some(&default), json!({"labels": {"release": "stack"}})),
+            (Value::Null, None, Value::Null),
+            (json!({"job": "j"}), Some(&default), json!({"job": "j", "labels": {"release": "stack"}})),
+            (json!({"labels": {"a": "b"}}), Some(&default), json!({"labels": {"a": "b"}})),
+            (json!({}), None, json!({})),
+        ] {
+            let cluster = cluster(json!({"monitoring": {"podMonitor": own}}));
+            assert_eq!(json!(monitor::settings(&cluster, default)), expected);
+        }
+    }
+
+    #[test]
+    fn pod_monitor_of_other_job_has_member_and_cluster_target_labels() {
+        let (endpoint, labels) = monitored("a", json!({"job": "other"}));
+        assert_eq!(endpoint["metricRelabelings"], Value::Null);
         assert_eq!(labels, json!([label::MEMBER, label::CLUSTER]));
     }
 
@@ -330,7 +345,7 @@ mod tests {
     #[test]
     fn pod_monitor_omits_member_target_label_for_etcd_alert_rules() {
         for (name, settings, job) in
-            [("a", json!({"job": "etcd/a"}), json!("etcd/a")), ("my-etcd", json!({}), Value::Null)]
+            [("a", json!({"job": "etcd/a"}), json!("etcd/a")), ("b", json!({}), json!("etcd/ns/b"))]
         {
             let (endpoint, labels) = monitored(name, settings);
             assert_eq!((&endpoint["relabelings"][0]["replacement"], &labels), (&job, &json!([label::CLUSTER])));
