@@ -32,7 +32,7 @@ use crate::plan::membership::pods;
 use crate::plan::recovery::from_pvcs;
 use crate::plan::storage::offline_expansion;
 use crate::plan::{self, Decision, Step};
-use crate::{events, status};
+use crate::{events, ownership, status};
 
 /// Number of consecutive failures after which the conditions of a cluster count as unknown.
 const UNKNOWN_AFTER_FAILURES: u32 = 3;
@@ -79,7 +79,7 @@ async fn reconcile_live(cluster: &EtcdCluster, context: &Context) -> (bool, Resu
     }
 }
 
-/// Observes the cluster and decides what to do. Returns `None` if the cluster was deleted.
+/// Observes the cluster and decides what to do. Returns `None` if the cluster was deleted, or has another owner.
 async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Option<Observation>, Error> {
     match observe(cluster, context.caches.objects(cluster), context, false).await {
         Ok(observation) if is_converged(&observation) => return Ok(Some(observation)),
@@ -87,8 +87,11 @@ async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Op
         Ok(_) | Err(Error::Certificates(_)) => {}
         Err(error) => return Err(error),
     }
-    let Some((cluster, objects)) = observe::kubernetes::read(&context.client, cluster).await? else { return Ok(None) };
-    observe(&cluster, objects, context, true).await.map(Some)
+    let Some((fresh, objects)) = observe::kubernetes::read(&context.client, cluster).await? else { return Ok(None) };
+    if ownership::owner(&fresh) != ownership::owner(cluster) {
+        return Ok(None);
+    }
+    observe(&fresh, objects, context, true).await.map(Some)
 }
 
 /// Updates users, roles, the policy, objects and the status, and then executes the planned step.
