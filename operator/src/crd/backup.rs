@@ -4,8 +4,6 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use super::released::backup::{EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
-pub use super::released::bootstrap::Selection;
 
 /// Condition: the backup is in the store and has been verified by reading it back.
 pub const COMPLETE: &str = "Complete";

@@ -4,7 +4,6 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use super::released::cluster::{EtcdCluster, EtcdClusterSpec};
 
 /// Pattern of an image name without tag or digest.
 pub(super) const REPOSITORY: &str = concat!(
@@ -53,7 +52,6 @@ mod tests {
     use serde::de::DeserializeOwned;
     use serde_json::Value;
 
-    use crate::crd::definitions;
     use crate::crd::v1alpha1::*;
 
     fn samples() -> Vec<Value> {
@@ -133,6 +131,7 @@ mod tests {
                 "EtcdBackup" => drop(read::<EtcdBackup>(&resource)),
                 "EtcdBackupSchedule" => drop(read::<EtcdBackupSchedule>(&resource)),
                 "EtcdRestore" => drop(read::<EtcdRestore>(&resource)),
+                "EtcdUser" => drop(read::<EtcdUser>(&resource)),
                 _ => panic!("{kind} is no kind of the operator"),
             }
             kinds.push(kind.to_owned());

@@ -5,9 +5,6 @@
 //!   backups, and the [`undo`] of a restore.
 //! - The names of each [`condition`] and [`label`].
 //! - [`schema`]: completes the CRDs' schemas, and generates documents from them.
-//!
-//! The resource structs outside [`v1alpha1`], such as [`EtcdCluster`], remain for programs that were written for the
-//! releases up to 0.1.2. They lack newer fields, so use them with patches: replacing a resource drops those fields.
 
 #![allow(clippy::duplicated_attributes, reason = "columns of a kind may have one type")]
 
@@ -25,7 +22,6 @@ pub mod policy;
 pub use schema::reference;
 pub use spec::pod;
 pub mod rehearsal;
-mod released;
 pub use spec::repair;
 pub mod restore;
 pub mod schedule;
@@ -35,33 +31,14 @@ pub use spec::storage;
 pub mod store;
 pub mod undo;
 pub mod v1alpha1;
-pub use backup::{EtcdBackup, EtcdBackupSpec};
-pub use cluster::{EtcdCluster, EtcdClusterSpec};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
-use kube::CustomResourceExt;
-pub use member::{EtcdMember, EtcdMemberSpec};
-pub use restore::{EtcdRestore, EtcdRestoreSpec};
-pub use schedule::{EtcdBackupSchedule, EtcdBackupScheduleSpec};
 pub use schema::values;
 use serde_json::json;
 pub use spec::tls;
 
 pub const GROUP: &str = "quorate.io";
-
-/// Returns the CRDs that the operator needs, each with the name of its file in `crds/`. [`v1alpha1::definitions`] also
-/// has the optional ones.
-pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
-    [
-        ("etcdclusters.yaml", v1alpha1::EtcdCluster::crd()),
-        ("etcdmembers.yaml", v1alpha1::EtcdMember::crd()),
-        ("etcdbackups.yaml", v1alpha1::EtcdBackup::crd()),
-        ("etcdbackupschedules.yaml", v1alpha1::EtcdBackupSchedule::crd()),
-        ("etcdrestores.yaml", v1alpha1::EtcdRestore::crd()),
-    ]
-    .map(|(file, crd)| (file, complete(crd)))
-}
 
 fn complete(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
     for schema in

@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use super::released::restore::{EtcdRestore, EtcdRestoreSpec, EtcdRestoreStatus};
 
 /// Condition: the cluster has the data of the backup.
 pub const RESTORED: &str = "Restored";

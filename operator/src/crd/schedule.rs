@@ -5,7 +5,6 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use super::released::schedule::{EtcdBackupSchedule, EtcdBackupScheduleSpec, EtcdBackupScheduleStatus};
 
 /// Condition: the schedule is valid and active.
 pub const SCHEDULED: &str = "Scheduled";

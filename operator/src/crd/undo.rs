@@ -1,20 +1,17 @@
 //! The form of `EtcdRestore` that brings one prefix back into a running cluster.
-//!
-//! It has `spec.undo` instead of `spec.origin`, which a full restore requires. So an older CRD rejects it after pruning
-//! `undo`, and it never decodes as a full restore in an older operator.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::bootstrap::Origin;
-pub use super::released::restore::{AnyRestore, AnyRestoreSpec, AnyRestoreStatus};
+use super::v1alpha1::Origin;
 
 /// The prefix to bring back, and its last good state.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[x_kube(
     validation = Rule::new("!has(self.origin.snapshot)").message("undo.origin.snapshot: create another cluster from the snapshot file, and take a backup of that"),
+    validation = Rule::new("!has(self.origin.select) || !has(self.origin.select.latest) || !self.origin.select.latest").message("undo.origin.select.latest: the latest state contains the mistake; give the last good time or revision"),
     validation = Rule::new("!has(self.until) || (has(self.origin.select) && (has(self.origin.select.time) || has(self.origin.select.revision)))").message("undo.until needs the last good time or revision in undo.origin.select"),
     validation = Rule::new("!has(self.until) || !self.deleteAdded").message("undo: give either until or deleteAdded; until deletes the keys that the mistake created")
 )]
@@ -127,8 +124,7 @@ pub struct Differences {
     pub added: i64,
     /// Number of keys that are left alone because their lease has expired.
     pub expired: i64,
-    /// Number of keys that are left alone because of a live lease. Absent if the worker image is older than 0.2.0, and
-    /// writes such keys.
+    /// Number of keys that are left alone because of a live lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leased: Option<i64>,
 }
@@ -138,7 +134,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::crd::{EtcdRestore, v1alpha1};
+    use crate::crd::v1alpha1;
 
     #[test]
     fn undo_of_release_cec0e9d6_decodes_and_keeps_leased_keys() {
@@ -156,10 +152,7 @@ mod tests {
         let full = json!({"clusterName": "a", "origin": origin, "confirm": "c1", "oldVolumes": "Delete"});
         for (spec, is_full) in [(undo, false), (full, true)] {
             let object = json!({"metadata": {"name": "r"}, "spec": spec, "status": {"phase": "Restoring"}});
-            let released = serde_json::from_value::<EtcdRestore>(object.clone()).ok();
-            assert_eq!(released.is_some(), is_full);
-            assert_eq!(serde_json::from_value::<v1alpha1::EtcdRestore>(object.clone()).unwrap().is_full(), is_full);
-            assert_eq!(serde_json::from_value::<AnyRestore>(object).unwrap().to_full(), released);
+            assert_eq!(serde_json::from_value::<v1alpha1::EtcdRestore>(object).unwrap().is_full(), is_full);
         }
     }
 }

@@ -24,9 +24,8 @@ pub(super) async fn reconcile(restore: &EtcdRestore, spec: &Undo, context: &Cont
         return Ok(Action::requeue(RETRY_INTERVAL));
     }
     let cluster = context.cluster(&namespace, cluster_name);
-    let origin = spec.origin.clone().into();
-    let backup = source::find_backup(&context.client, &namespace, &origin, None).await?;
-    let (found, missing) = find_source(&origin, cluster.as_deref(), backup.as_ref(), context).await?;
+    let backup = source::find_backup(&context.client, &namespace, &spec.origin, None).await?;
+    let (found, missing) = find_source(&spec.origin, cluster.as_deref(), backup.as_ref(), context).await?;
     let (stage, uid) = (undo::stage(restore), restore.uid().unwrap_or_default());
     let tracked = track(&context.client, &namespace, &stage.job_name(&restore.name_any()), &uid).await?;
     let other = active_restore(&context.caches.full_restores(), Some(&namespace), cluster_name);

@@ -75,7 +75,7 @@ impl Group {
     /// Returns the group's integration tests, by their names in the crates' directories `tests/`.
     fn suites(self) -> &'static [&'static str] {
         match self {
-            Group::InProcess => &["bbolt", "released", "store", "wal"],
+            Group::InProcess => &["bbolt", "store", "wal"],
             Group::SimulationBasic | Group::SimulationExtra | Group::Simulation => &["seeds"],
             Group::Smoke => &["server", "compat", "operator", "install"],
             Group::ProcessesBasic | Group::Processes => &["server", "compat", "etcd_raft"],

@@ -2,16 +2,20 @@
 //! would silently prune.
 
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
+use kube::CustomResourceExt;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
+
+use crate::crd::complete;
+use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster};
 
 /// JSON Schema keywords copied from the CRD. They all accept null, which unsets a Helm value. The API server validates
 /// everything else.
 const BOUND_KEYWORDS: [&str; 5] = ["minimum", "maximum", "minLength", "maxLength", "pattern"];
 
 pub fn schema() -> Value {
-    let [(_, cluster), _, _, (_, schedule), _] = crate::crd::definitions();
-    let [spec, mut schedule] = [cluster, schedule]
+    let [spec, mut schedule] = [EtcdCluster::crd(), EtcdBackupSchedule::crd()]
+        .map(complete)
         .map(|crd| json!(crd)["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"].take());
     // The chart sets it.
     schedule["properties"].as_object_mut().map(|fields| fields.remove("clusterName"));

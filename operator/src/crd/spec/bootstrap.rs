@@ -3,7 +3,6 @@
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-pub use crate::crd::released::bootstrap::{Bootstrap, Origin};
 use crate::crd::store::Worker;
 
 /// The retained PVCs of a deleted EtcdCluster.

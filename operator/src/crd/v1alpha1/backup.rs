@@ -75,11 +75,11 @@ pub struct EtcdBackupSpec {
     pub deletion_policy: DeletionPolicy,
 }
 
-pub(in crate::crd) fn deadline() -> i64 {
+pub(super) fn deadline() -> i64 {
     3600
 }
 
-pub(in crate::crd) fn retries() -> i32 {
+pub(super) fn retries() -> i32 {
     5
 }
 

@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Join;
-use crate::crd::bootstrap::{self, Migrate, Spanning, Volumes};
+use crate::crd::bootstrap::{Migrate, Spanning, Volumes};
 use crate::crd::store::{Encryption, Store, Worker};
 
 /// How the cluster bootstraps. By default, it starts from the retained PVCs of a deleted EtcdCluster of the same name,
@@ -115,7 +115,7 @@ pub struct Origin {
     pub worker: Worker,
 }
 
-pub(in crate::crd) fn bump() -> i64 {
+fn bump() -> i64 {
     1_000_000_000
 }
 
@@ -143,14 +143,6 @@ pub struct Selection {
     /// Restores the latest state in the store, including all recorded changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest: Option<bool>,
-}
-
-impl From<bootstrap::Origin> for Origin {
-    fn from(origin: bootstrap::Origin) -> Self {
-        let bootstrap::Origin { backup_name, store, encryption, select, snapshot, bump_revision, worker } = origin;
-        let select = select.map(|one| Selection { id: one.id, revision: one.revision, time: one.time, latest: None });
-        Self { backup_name, store, encryption, select, snapshot, bump_revision, worker }
-    }
 }
 
 impl AutoBootstrap {

@@ -188,7 +188,7 @@ pub struct EtcdClusterSpec {
     pub allowed_namespaces: Vec<AllowedNamespace>,
 }
 
-pub(in crate::crd) fn replicas() -> i32 {
+fn replicas() -> i32 {
     3
 }
 

@@ -3,15 +3,15 @@
 //! Later releases add fields, so the specs and statuses are `#[non_exhaustive]`. To build a spec, deserialize its
 //! required fields, which fills in the defaults, and assign the others.
 
-pub(super) mod backup;
-pub(super) mod bootstrap;
-pub(super) mod cluster;
+mod backup;
+mod bootstrap;
+mod cluster;
 mod join;
 mod lenient;
-pub(super) mod member;
-pub(super) mod pod;
-pub(super) mod restore;
-pub(super) mod schedule;
+mod member;
+mod pod;
+mod restore;
+mod schedule;
 mod user;
 
 pub use backup::{EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
@@ -31,7 +31,16 @@ pub use user::{
 
 /// Returns all CRDs, each with the name of its file in `crds/`.
 pub fn definitions() -> Vec<(&'static str, CustomResourceDefinition)> {
-    super::definitions().into_iter().chain([("etcdusers.yaml", super::complete(EtcdUser::crd()))]).collect()
+    [
+        ("etcdclusters.yaml", EtcdCluster::crd()),
+        ("etcdmembers.yaml", EtcdMember::crd()),
+        ("etcdbackups.yaml", EtcdBackup::crd()),
+        ("etcdbackupschedules.yaml", EtcdBackupSchedule::crd()),
+        ("etcdrestores.yaml", EtcdRestore::crd()),
+        ("etcdusers.yaml", EtcdUser::crd()),
+    ]
+    .map(|(file, crd)| (file, super::complete(crd)))
+    .into()
 }
 
 #[cfg(test)]
@@ -63,6 +72,7 @@ mod tests {
             violations(&schema, &with_defaults(spec), old.map(with_defaults).as_ref())
         };
         let origin = json!({"backupName": "b"});
+        let latest = json!({"backupName": "b", "select": {"latest": true}});
         let (full, undo) = (json!({"origin": origin}), json!({"undo": {"prefix": "a", "origin": origin}}));
         assert_eq!(check(&json!({"origin": origin, "confirm": "c1"}), Some(&full)), "");
         assert_eq!(check(&json!({"undo": undo["undo"], "confirmUndo": "c1"}), Some(&undo)), "");
@@ -72,6 +82,7 @@ mod tests {
             (json!({"undo": undo["undo"], "confirm": "c1"}), None, "confirm belongs to origin"),
             (json!({"origin": origin, "confirmUndo": "c1"}), None, "confirm belongs to origin"),
             (json!({"undo": {"prefix": "a", "origin": origin, "until": {"revision": 5}}}), None, "undo.until needs"),
+            (json!({"undo": {"prefix": "a", "origin": latest}}), None, "the latest state contains the mistake"),
             (json!({"undo": {"prefix": "b", "origin": origin}}), Some(&undo), "undo can't be changed"),
             (json!({"origin": {"backupName": "c"}}), Some(&full), "origin can't be changed"),
             (full.clone(), Some(&undo), "can't be changed"),

@@ -92,7 +92,7 @@ pub struct PodTemplate {
     pub termination_grace_period_seconds: i64,
 }
 
-pub(in crate::crd) fn grace() -> i64 {
+fn grace() -> i64 {
     30
 }
 

@@ -69,7 +69,7 @@ pub struct EtcdRestoreSpec {
     pub confirm_undo: Option<String>,
 }
 
-pub(in crate::crd) fn retain() -> Policy {
+fn retain() -> Policy {
     Policy::Retain
 }
 

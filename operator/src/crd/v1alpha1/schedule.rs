@@ -119,15 +119,15 @@ pub struct EtcdBackupScheduleSpec {
     pub rehearsal: Option<Rehearsal>,
 }
 
-pub(in crate::crd) fn time_zone() -> String {
+fn time_zone() -> String {
     "Etc/UTC".to_owned()
 }
 
-pub(in crate::crd) fn starting_deadline() -> i64 {
+fn starting_deadline() -> i64 {
     3600
 }
 
-pub(in crate::crd) fn failures() -> i32 {
+fn failures() -> i32 {
     3
 }
 
