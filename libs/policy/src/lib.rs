@@ -1,7 +1,7 @@
 //! The policy: prefix quotas, user limits and leader priorities, as the server and the tools see them.
 //!
 //! - [`Policy`] holds the rules, and [`Maximum`] lists what they can limit.
-//! - [`v1`] converts from and to the messages of release 0.1.2, which have fewer maxima.
+//! - [`v1`] converts from and to the messages of the Policy service, which have fewer maxima.
 //! - [`Refusal`] names the rule that has refused a request.
 //!
 //! This crate is internal to Quorate's binaries.

@@ -61,7 +61,7 @@ impl Maximum {
         rule.usage.get(self.name()).copied()
     }
 
-    /// Returns whether release 0.1.2 has this maximum.
+    /// Returns whether the messages of the Policy service have this maximum.
     pub fn is_v1(self) -> bool {
         !matches!(self, Self::DbBytes | Self::Watchers | Self::Leases | Self::Connections)
     }

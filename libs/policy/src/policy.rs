@@ -13,12 +13,12 @@ pub const DEFAULT_LEADER_PRIORITY: u32 = 1;
 /// The subject of the default limit.
 pub const DEFAULT_USER: &[u8] = b"";
 
-/// What a member must support to apply a policy.
+/// The format in which a policy is stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     #[default]
     Empty,
-    /// The rules of release 0.1.2.
+    /// Only rules that the messages of the Policy service can express.
     V1,
     V2,
 }

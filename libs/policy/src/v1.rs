@@ -1,4 +1,4 @@
-//! The rules as release 0.1.2 knows them. Its changes replace all maxima that it has.
+//! The rules in the messages of the Policy service, and in stored format 1. A change replaces all maxima that it has.
 
 use bytes::Bytes;
 use quorate_proto::policy::{self as pb, change::Change};

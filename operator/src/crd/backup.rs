@@ -4,7 +4,6 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-
 /// Condition: the backup is in the store and has been verified by reading it back.
 pub const COMPLETE: &str = "Complete";
 

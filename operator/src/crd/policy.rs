@@ -6,7 +6,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-
 /// Pattern of a size, such as `500Mi`.
 pub(super) const SIZE: &str = r"^[0-9]{1,15}(\.[0-9]{1,6})?([KMGT]i|[kMGT])?$";
 

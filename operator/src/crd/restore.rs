@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-
 /// Condition: the cluster has the data of the backup.
 pub const RESTORED: &str = "Restored";
 

@@ -5,7 +5,6 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-
 /// Condition: the schedule is valid and active.
 pub const SCHEDULED: &str = "Scheduled";
 /// Condition: the last backup succeeded.

@@ -12,7 +12,7 @@ pub(super) fn read(r: &mut FlagReader, variables: &[(String, String)]) -> Result
     }
     let text = variables.iter().find(|(name, _)| name == VARIABLE).map_or("", |(_, value)| value);
     let bytes = parse(text);
-    // Go would exit, but earlier releases started with any value.
+    // Go would exit, but a member can run without this hint.
     if bytes.is_none() && !matches!(text, "" | "off") {
         let reason = "expected bytes, or a whole number of KiB, MiB, GiB or TiB, such as 512MiB";
         r.notices.push(Notice::NoEffect { flag: VARIABLE.to_owned(), reason });

@@ -17,7 +17,7 @@ pub const REASON_HEADER: &str = "x-quorate-reason";
 /// Header of membership changes and probes: the nonce of the caller's
 /// [`ProcessId`](quorate_member::process_id::ProcessId).
 pub const PROCESS_HEADER: &str = "x-quorate-process";
-/// Allows the receiver to slow a hash down for its WAL. Earlier releases ignore it.
+/// Allows the receiver to slow a hash down for its WAL.
 pub const PACED_HEADER: &str = "x-quorate-paced";
 
 /// Returns `None` if the header is missing or malformed.

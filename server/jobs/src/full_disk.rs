@@ -77,9 +77,7 @@ async fn watch_space(
         }
         let may_transfer = attempted.is_none_or(|at| at.elapsed() > TRANSFER_RETRY_INTERVAL);
         if is_full && may_transfer && raft.is_leader() && has_better_leader(raft) {
-            // Mixed members of earlier releases don't report a full disk, and transfer the leadership back.
-            let may_return = raft.capabilities().etcd_version.is_some() && raft.engine().successor().is_some();
-            attempted = (!transfer_leadership(raft).await || may_return).then(Instant::now);
+            attempted = (!transfer_leadership(raft).await).then(Instant::now);
         }
         tokio::time::sleep(wakeups::next(usage.next_check)).await;
     }

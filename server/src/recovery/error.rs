@@ -36,7 +36,6 @@ pub enum Error {
     ForceLosesV2Keys,
     #[error("no space left on the member's disk to start: free some, or make it larger; nothing is lost")]
     DiskFull(#[source] Box<dyn std::error::Error + Send + Sync>),
-    // Keep the start of this message: the Kubernetes operator of release 90d04af5 matches it to detect data loss.
     #[error(
         "the log of this member can't be used: {} belongs to a member that has run before, but {} contains no WAL, so \
          a part of the data directory is gone. Mount its volume or put the WAL back, or remove the member from the \

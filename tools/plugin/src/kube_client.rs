@@ -18,7 +18,6 @@ use crate::Error;
 use crate::arguments::KubeFlags;
 
 /// The plugin's name in `managedFields`. Flux undoes the changes of every manager whose name begins with `kubectl`.
-/// Earlier releases wrote as `kubectl-quorate`. A merge patch takes a field from that manager without a conflict.
 const FIELD_MANAGER: &str = "quorate-plugin";
 
 /// A Kubernetes client bound to one namespace.

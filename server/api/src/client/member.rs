@@ -13,7 +13,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::RequestError::{QuotaExceeded, TooManyLeases};
 use quorate_store::auth::{AuthError, AuthStore, Caller};
 use quorate_store::{self as store, LeaseKeys, Store, apply};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::auth::{Authenticator, Credentials};
@@ -45,7 +45,6 @@ struct Inner {
     estimates: ReadLimiter,
     memory: Arc<Memory>,
     hook: Hook,
-    policy_edits: Mutex<()>,
     diverts: watch::Sender<bool>,
 }
 
@@ -109,7 +108,6 @@ impl Member {
             estimates: ReadLimiter::state(),
             memory: Memory::new(limits.memory),
             hook,
-            policy_edits: Mutex::default(),
             diverts,
         }))
     }
@@ -186,11 +184,6 @@ impl Member {
 
     pub fn user_limits(&self, name: &str) -> Maxima {
         self.0.store.policy().limits(name, self.0.store.auth().is_root(name))
-    }
-
-    /// Held from reading the policy until its edit is applied.
-    pub fn policy_edits(&self) -> &Mutex<()> {
-        &self.0.policy_edits
     }
 
     pub fn authenticator(&self) -> &Authenticator {
@@ -331,10 +324,8 @@ impl Member {
             self.0.raft.propose(request).await
         };
         if let Err(consensus::Error::Refused(QuotaExceeded(refusal) | TooManyLeases(refusal))) = &outcome {
-            if let Some(request) = exempt
-                && let Some(outcome) = Box::pin(exemption::propose(self, request)).await
-            {
-                return outcome;
+            if let Some(request) = exempt {
+                return Box::pin(self.0.raft.propose_exempt(request)).await;
             }
             self.count_refusal(refusal);
         }

@@ -113,34 +113,9 @@ impl Services {
 mod tests {
     use std::time::Duration;
 
-    use axum::routing::post;
-    use quorate_consensus::{Identity, Timing, is_already_running};
-    use tonic::{Code, Status};
+    use quorate_consensus::Timing;
 
     use super::*;
-
-    /// Release 90d04af5 has no `Probe` RPC, and responds to it with HTTP 404.
-    #[tokio::test]
-    async fn probe_falls_back_to_pre_vote_only_when_unimplemented() {
-        let refuse = |code| post(move || async move { Status::new(code, "").into_http::<Body>() });
-        for (probe, pre_vote, runs) in [
-            (None, Code::InvalidArgument, true),
-            (None, Code::FailedPrecondition, false),
-            (Some(Code::Unimplemented), Code::InvalidArgument, true),
-            (Some(Code::FailedPrecondition), Code::InvalidArgument, false),
-        ] {
-            let member = Router::new()
-                .route("/quorate.peer.Presence/Probe", probe.map_or(post(admin::not_found), refuse))
-                .route("/quorate.peer.Peer/PreVote", refuse(pre_vote));
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let urls = [format!("http://{}", listener.local_addr().unwrap())];
-            tokio::spawn(axum::serve(listener, member).into_future());
-            let timing = Timing::new(Duration::from_secs(1), Duration::from_secs(30));
-            let found =
-                is_already_running(Identity { cluster_id: 1, member_id: 2 }, &urls, timing, Default::default()).await;
-            assert_eq!(found, runs, "{probe:?} {pre_vote:?}");
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn silent_reverse_connection_is_closed() {

@@ -37,7 +37,6 @@ pub async fn install(
     );
     let kept = Answer::Kept(peer::SnapshotKept { files: incoming.reused_files().to_vec() });
     let kept = stream::iter([Ok(peer::SnapshotAnswer { answer: Some(kept) })]);
-    let keepalive = if incoming.sender_accepts_keepalives() { KEEPALIVE_INTERVAL } else { Duration::MAX };
     let installed = Box::pin(async move {
         let response = PeerHandler(&raft).install_snapshot(incoming).await.map_err(log_failure)?;
         transfer.succeeded();
@@ -45,7 +44,7 @@ pub async fn install(
     });
     let responses = stream::unfold(Some(installed), move |installed| async move {
         let mut installed = installed?;
-        let (response, rest) = match tokio::time::timeout(keepalive, &mut installed).await {
+        let (response, rest) = match tokio::time::timeout(KEEPALIVE_INTERVAL, &mut installed).await {
             Ok(response) => (response, None),
             Err(_) => (Ok(Answer::Installing(peer::SnapshotInstalling {})), Some(installed)),
         };

@@ -25,12 +25,11 @@ pub fn accept(service: &Service, request: Request<Incoming>) -> Result<Response<
     if uri.path() == APPENDS_PATH {
         append::check_acknowledged(&raft, &metadata)?;
     }
-    let has_pings = request.headers().contains_key(PINGS_HEADER);
     tokio::spawn(async move {
         let Ok(upgraded) = hyper::upgrade::on(request).await else { return };
         let connection = Box::new(TokioIo::new(upgraded));
         let served = match uri.path() {
-            APPENDS_PATH => PeerHandler(&raft).serve_framed_appends(from, connection, has_pings).await,
+            APPENDS_PATH => PeerHandler(&raft).serve_framed_appends(from, connection).await,
             REVERSE_PATH => PeerHandler(&raft).accept_reverse_connection(from, connection).await,
             _ => PeerHandler(&raft).serve_framed_calls(from, connection).await,
         };

@@ -13,7 +13,7 @@ use quorate_proto::peer::{HashKvRequest, HashKvResponse};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::apply;
 use quorate_store::auth::{Caller, ROOT};
-use quorate_store::policy::{Format, Update};
+use quorate_store::policy::Update;
 use quorate_telemetry::traces;
 use tokio::sync::{SetOnce, watch};
 use tonic::transport::Channel;
@@ -136,13 +136,11 @@ impl Handle {
         request
     }
 
-    /// Proposes a policy update, as the leader of `term` if that is given. Members that can't apply it exit, so check
-    /// [`Handle::policy_format`] first.
-    pub async fn update_policy(&self, caller: Caller, update: Update, term: Option<u64>) -> Result<(), Error> {
-        self.0.proposals.update_policy(caller, update, term).await
+    pub async fn update_policy(&self, caller: Caller, update: Update) -> Result<(), Error> {
+        self.0.proposals.update_policy(caller, update).await
     }
 
-    /// Proposes a request that no quota refuses. It needs [`Format::V2`].
+    /// Proposes a request that no quota refuses.
     pub async fn propose_exempt(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
         self.0.proposals.submit_exempt(request).await
     }
@@ -374,11 +372,6 @@ impl Handle {
         is_paced: bool,
     ) -> Result<HashKvResponse, tonic::Status> {
         self.0.local.transport.hash_kv(target, request, is_paced).await
-    }
-
-    /// Returns the latest policy format that another member can apply. `None` if it is unreachable.
-    pub async fn policy_format(&self, target: u64) -> Option<Format> {
-        probe::policy_format(&self.0.local.transport, target).await
     }
 
     /// Returns the number of proposals in flight.

@@ -102,7 +102,7 @@ impl Proposals {
         self.await_decision(id, operation, pin!(self.submit_encoded(id, [EXEMPT_PREFIX, &data].concat().into()))).await
     }
 
-    pub async fn update_policy(&self, caller: Caller, update: Update, term: Option<u64>) -> Result<(), Error> {
+    pub async fn update_policy(&self, caller: Caller, update: Update) -> Result<(), Error> {
         if !self.engines.current().capabilities().policy {
             return Err(RequestError::NotSupported("a policy in a mixed cluster").into());
         }
@@ -111,13 +111,7 @@ impl Proposals {
         let data = Update { header, ..update }.to_entry();
         // Exempt from backpressure, because the update may be what ends the overload.
         self.check_size(data.len())?;
-        let decision = async {
-            match term {
-                Some(term) => self.engines.current().propose_in_term(term, id, data).await,
-                None => self.submit_encoded(id, data).await,
-            }
-        };
-        self.await_decision(id, Operation::PolicyUpdate, pin!(decision)).await.map(drop)
+        self.await_decision(id, Operation::PolicyUpdate, pin!(self.submit_encoded(id, data))).await.map(drop)
     }
 
     fn check_size(&self, size: usize) -> Result<(), Error> {

@@ -87,10 +87,8 @@ impl Error {
     /// Reconstructs the leader's error from its gRPC status.
     fn from_leader_status(mut status: tonic::Status) -> Self {
         // Strip the header, because a status with an unknown reason is passed on to the client.
-        let reason = match status.metadata_mut().remove(REASON_HEADER) {
-            Some(name) => name.to_str().ok().and_then(RefusalReason::from_str_name),
-            None => legacy_reason(status.message()),
-        };
+        let header = status.metadata_mut().remove(REASON_HEADER);
+        let reason = header.and_then(|name| RefusalReason::from_str_name(name.to_str().ok()?));
         match reason.unwrap_or_default() {
             RefusalReason::NotLeader => Self::NotLeader,
             RefusalReason::MemberNotFound => Refusal::NotFound.into(),
@@ -108,18 +106,6 @@ pub(crate) fn was_never_sent(status: &tonic::Status) -> bool {
         .any(|cause| cause.is::<tonic::ConnectError>())
 }
 
-/// Derives the reason from the error message, because release 90d04af5 sends no reason header.
-fn legacy_reason(message: &str) -> Option<RefusalReason> {
-    Some(match message {
-        "etcdserver: not leader" => RefusalReason::NotLeader,
-        "etcdserver: member not found" => RefusalReason::MemberNotFound,
-        "etcdserver: can only promote a learner member" => RefusalReason::NotLearner,
-        "etcdserver: member ID already exist" => RefusalReason::IdExists,
-        "etcdserver: Peer URLs already exists" => RefusalReason::PeerUrlExists,
-        _ => return None,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,12 +117,5 @@ mod tests {
             status.metadata_mut().insert(REASON_HEADER, reason.as_str_name().parse().unwrap());
             assert_eq!(Error::from_leader_status(status).reason().unwrap_or_default(), reason);
         }
-    }
-
-    #[test]
-    fn refusal_without_header_is_recognized_by_its_message() {
-        let reason = |text| Error::from_forwarded_change(tonic::Status::unknown(text)).reason();
-        assert_eq!(reason("etcdserver: member not found"), Some(RefusalReason::MemberNotFound));
-        assert_eq!(reason("etcdserver: can only promote a learner member"), Some(RefusalReason::NotLearner));
     }
 }

@@ -24,18 +24,14 @@ use crate::transport::framed::{Connection, split};
 const MAX_BUFFERED_RESPONSES: usize = MAX_RPCS_IN_FLIGHT / 4;
 
 impl PeerHandler<'_> {
-    /// Serves a leader's appends until the connection ends or one is rejected. Earlier releases send no pings, so their
-    /// silence doesn't end it.
-    pub async fn serve_framed_appends(self, from: u64, connection: Connection, has_pings: bool) -> io::Result<()> {
+    /// Serves a leader's appends until the connection ends or one is rejected.
+    pub async fn serve_framed_appends(self, from: u64, connection: Connection) -> io::Result<()> {
         let (reader, writer) = split::<AppendRequest, AppendResponseFrame>(connection);
         let reader = reader.inspect_err(self.failure_counter(from));
-        let reader = match has_pings {
-            true => until_silent(reader, self.0.local().transport.timing()).left_stream(),
-            false => reader.right_stream(),
-        };
+        let reader = until_silent(reader, self.0.local().transport.timing());
         let (respond, ping_responses) = mpsc::channel(1);
         let reader = reader.try_filter(move |append| {
-            if has_pings && is_ping(append) {
+            if is_ping(append) {
                 // Fails only if a response is already queued.
                 let _ = respond.try_send(Ok(AppendResponseFrame::default()));
             }
@@ -154,7 +150,7 @@ mod tests {
         )
         .map(Result::unwrap);
         let (count, served) =
-            tokio::join!(responses.count(), PeerHandler(&member).serve_framed_appends(PEER_ID, Box::new(theirs), true));
+            tokio::join!(responses.count(), PeerHandler(&member).serve_framed_appends(PEER_ID, Box::new(theirs)));
         served.unwrap();
         assert_eq!(count, 2);
         assert!(demand.borrow().has_readers);
@@ -181,16 +177,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silence_ends_appends_only_if_leader_sends_pings() {
+    async fn silence_ends_appends() {
         let fixture = Fixture::new();
         let member = fixture.start(fixture.create_wal(&[OWN_ID, PEER_ID, 3])).await;
         tokio::time::pause();
-        for has_pings in [true, false] {
-            let (_ours, theirs) = tokio::io::duplex(64);
-            let served = PeerHandler(&member).serve_framed_appends(PEER_ID, Box::new(theirs), has_pings);
-            let ended = tokio::time::timeout(4 * member.local().transport.timing().inactivity, served).await;
-            assert_eq!(ended.is_ok(), has_pings);
-        }
+        let (_ours, theirs) = tokio::io::duplex(64);
+        let served = PeerHandler(&member).serve_framed_appends(PEER_ID, Box::new(theirs));
+        let ended = tokio::time::timeout(4 * member.local().transport.timing().inactivity, served).await;
+        assert!(ended.is_ok());
         tokio::time::resume();
         member.shutdown().await;
     }

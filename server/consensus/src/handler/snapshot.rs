@@ -136,10 +136,6 @@ where
         self.head.last_log_id.as_ref().map_or(0, |last| last.index)
     }
 
-    pub fn sender_accepts_keepalives(&self) -> bool {
-        self.head.hears_of_installing
-    }
-
     /// Receives the remaining files.
     pub async fn finish(mut self) -> Result<ReceivedSnapshot, Error> {
         let index = self.index();

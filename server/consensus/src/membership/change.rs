@@ -30,7 +30,7 @@ pub struct Replacement {
     /// Whether the former member is still running. It participates in Raft until it learns of its replacement.
     pub is_running: bool,
     /// Random ID of the process that requests the replacement. The leader uses it to verify that the same process
-    /// serves the member's peer URLs. `None` for release 90d04af5, which sends none.
+    /// serves the member's peer URLs. A peer sends it in a header.
     pub requester: Option<u64>,
 }
 

@@ -114,8 +114,8 @@ impl Reconfigurator {
         types::position_or_start(membership.log_id().as_ref()).index > self.local.applied.borrow().index
     }
 
-    /// Leaves joint consensus if a membership change was interrupted between its two entries. Only earlier releases
-    /// enter it: a change of one voter takes a single entry.
+    /// Leaves joint consensus if a membership change was interrupted between its two entries. A change of one voter
+    /// takes a single entry, but a stored log of 0.1 can end in joint consensus.
     async fn finish_joint_change(&self) -> Result<(), Error> {
         debug_assert!(self.reconfiguring.try_lock().is_err(), "membership changes run one at a time");
         let membership = self.raft.membership();

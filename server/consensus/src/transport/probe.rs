@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use quorate_format::position::Position;
 use quorate_member::identity::Identity;
-use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::presence_client::PresenceClient;
-use quorate_proto::peer::{ProbeRequest, ProbeResponse, VoteRequest};
+use quorate_proto::peer::{ProbeRequest, ProbeResponse};
 use quorate_store::policy::Format;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::Wal;
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::{NO_MEMBER, Traffic, Transport};
 use crate::headers::{REMOVED_HEADER, parse_header};
 use crate::observer::NoopObserver;
 use crate::timing::Timing;
 
-/// The latest policy format that the responding member can apply.
+/// The latest policy format that the responding member can apply. Members of 0.2.0 wait for it before they propose a
+/// cluster's first rule.
 const POLICY_HEADER: &str = "x-quorate-policy";
 
 /// Lists the peers that the responding member is in contact with.
@@ -59,7 +59,7 @@ pub fn probe_response(transport: &Transport) -> Response<ProbeResponse> {
     response
 }
 
-/// Polls another member until it has won an election after `term`. Earlier releases never report that.
+/// Polls another member until it has won an election after `term`.
 pub async fn wait_until_elected(transport: &Transport, target: u64, term: u64) {
     loop {
         tokio::time::sleep(transport.timing().ping).await;
@@ -71,7 +71,7 @@ pub async fn wait_until_elected(transport: &Transport, target: u64, term: u64) {
     }
 }
 
-/// Returns the last committed entry of the process that gets this member's appends. Earlier releases report none.
+/// Returns the last committed entry of the process that gets this member's appends.
 pub async fn committed(transport: &Transport, target: u64) -> Option<Position> {
     let response = request_probe(transport, target, Traffic::Log).await?.ok()?;
     Some(Position::new(
@@ -80,7 +80,7 @@ pub async fn committed(transport: &Transport, target: u64) -> Option<Position> {
     ))
 }
 
-/// Returns the peers that another member is in contact with. Earlier releases report none.
+/// Returns the peers that another member is in contact with.
 pub async fn active_peers(transport: &Transport, target: u64) -> Option<Vec<u64>> {
     let response = request_probe(transport, target, Traffic::Heartbeat).await?.ok()?;
     response.metadata().get_all(ACTIVE_PEER_HEADER).iter().map(|id| id.to_str().ok()?.parse().ok()).collect()
@@ -102,20 +102,6 @@ async fn request_probe(
     timeout(transport.timing().fetch, client.probe(transport.request(target, ProbeRequest {}))).await.ok()
 }
 
-/// Returns the latest policy format that another member can apply. `None` if it is unreachable.
-pub async fn policy_format(transport: &Transport, target: u64) -> Option<Format> {
-    match request_probe(transport, target, Traffic::Heartbeat).await? {
-        Ok(response) => Some(match response.metadata().get(POLICY_HEADER) {
-            None => Format::Empty,
-            Some(format) if format == "1" => Format::V1,
-            Some(_) => Format::V2,
-        }),
-        // A broken connection can be `Internal` too.
-        Err(status) if std::error::Error::source(&status).is_some() => None,
-        Err(status) => lacks_probe(&status).then_some(Format::Empty),
-    }
-}
-
 /// Returns whether another process serves this member's ID at its peer URLs. This process must reject probes
 /// meanwhile, in case the URLs lead to it.
 pub async fn is_already_running(identity: Identity, peer_urls: &[String], timing: Timing, dial: Dialer) -> bool {
@@ -132,11 +118,6 @@ pub async fn check_reachable(transport: &Transport, target: u64, peer_urls: &[St
     let response =
         timeout(transport.timing().inactivity, client.probe(transport.request(target, ProbeRequest {}))).await;
     response.map_err(|_| Status::deadline_exceeded("no response"))?.map(drop)
-}
-
-/// Release 90d04af5 lacks the probe service and returns a 404 page, which tonic reports as `Internal`.
-fn lacks_probe(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::Internal)
 }
 
 /// Probes all peers and handles their rejections, such as "member removed". Returns the peers that don't respond.
@@ -190,18 +171,6 @@ pub(super) async fn probe_within(
     channel: Channel,
     rpc_timeout: Duration,
 ) -> Option<Result<(), Status>> {
-    let mut client = PresenceClient::new(channel.clone());
-    match timeout(rpc_timeout, client.probe(transport.probe_request(target))).await.ok()? {
-        Err(status) if lacks_probe(&status) => {}
-        response => return Some(response.map(drop)),
-    }
-    // The peer runs release 90d04af5, which has no probe RPC, so send it an empty pre-vote instead. It validates the
-    // cluster and member IDs before the body, so `InvalidArgument` means that it has accepted the IDs.
-    match timeout(rpc_timeout, PeerClient::new(channel).pre_vote(transport.request(target, VoteRequest::default())))
-        .await
-        .ok()?
-    {
-        Err(status) if status.code() == Code::InvalidArgument => Some(Ok(())),
-        response => Some(response.map(drop)),
-    }
+    let mut client = PresenceClient::new(channel);
+    Some(timeout(rpc_timeout, client.probe(transport.probe_request(target))).await.ok()?.map(drop))
 }

@@ -54,6 +54,7 @@ pub async fn send(
         membership_log_id: snapshot.meta.last_membership.log_id().as_ref().map(wire::log_id_to_wire),
         files: files.clone(),
         source: snapshot.snapshot.source(),
+        // Without it, a member of 0.2.0 would stay silent during a long installation.
         hears_of_installing: true,
     };
     // The follower will need the log entries after this snapshot, so this guard delays purges during the transfer and

@@ -83,5 +83,5 @@ impl Tenants {
 /// Returns whether the changes were acknowledged.
 pub async fn update_policy(Components { raft, .. }: Components, changes: Vec<Change>) -> bool {
     let changes = changes.into_iter().map(|change| policy::Change { change: Some(change) }).collect();
-    raft.update_policy(Caller::default(), Update { changes, ..Update::default() }, None).await.is_ok()
+    raft.update_policy(Caller::default(), Update { changes, ..Update::default() }).await.is_ok()
 }

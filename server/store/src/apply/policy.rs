@@ -17,7 +17,7 @@ pub(super) fn update(exec: &mut Execution<'_>, Update { header, changes, edits }
         return Err(RequestError::PolicyTooLarge);
     }
     exec.write_meta(meta::POLICY, (!row.is_empty()).then_some(row));
-    // After a rollback, an older release would drop some owners, and the members would count differently.
+    // A lease has an owner only while a maximum counts it.
     for id in exec.state.leases.owned_by(|user| policy.limits(user, false)[Maximum::Leases].is_none()) {
         lease::remove_owner(exec, id);
     }

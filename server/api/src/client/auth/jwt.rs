@@ -57,7 +57,7 @@ struct IssuedClaims<'a> {
     revision: u64,
     /// Expiry time in seconds since the Unix epoch.
     exp: u64,
-    /// See [`password_id`]. etcd and earlier releases ignore this claim.
+    /// See [`password_id`]. etcd ignores this claim.
     quorate_password_id: Option<String>,
 }
 

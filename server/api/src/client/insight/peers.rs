@@ -65,13 +65,9 @@ fn name(member: &etcdserverpb::Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
-/// Earlier releases respond with a 404 page, which tonic reports as `Internal`, like other errors.
-pub fn is_too_old(status: &Status) -> bool {
-    status.code() == Code::Unimplemented || status.message().ends_with("404 Not Found")
-}
-
 fn reason(status: &Status) -> String {
-    if is_too_old(status) {
+    // A member responds to an unknown service with a 404 page, which tonic reports as `Internal`.
+    if status.code() == Code::Unimplemented || status.message().ends_with("404 Not Found") {
         return "it runs an older version; upgrade it".to_owned();
     }
     // Only transport errors have a source.

@@ -69,7 +69,7 @@ impl Policy for Service {
         changes.retain(|change| !matches!(&change.change, Some(Change::RemoveUserLimit(user)) if user.is_empty()));
         changes.iter().try_for_each(validate)?;
         let caller = self.check_admin(&credentials).await?;
-        update::propose(&self.member, caller, Update { changes, ..Update::default() }, None).await?;
+        update::propose(&self.member, caller, Update { changes, ..Update::default() }).await?;
         Ok(Response::new(UpdateResponse {}))
     }
 }

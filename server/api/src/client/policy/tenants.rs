@@ -1,18 +1,13 @@
 //! The Tenants service.
-//!
-//! An edit becomes an entry of release 0.1.2 if possible, so that upgrades and rollbacks work. Such an entry replaces
-//! the whole rule. The leader therefore converts all edits, one at a time.
 
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate_consensus::NO_MEMBER;
-use quorate_policy::{DEFAULT_USER, Edit, Kind, Rule, v1};
+use quorate_policy::{DEFAULT_USER, Edit, Kind, Rule};
 use quorate_proto::tenants::tenants_client::TenantsClient;
 use quorate_proto::tenants::tenants_server::Tenants;
 use quorate_proto::tenants::{DisconnectRequest, DisconnectResponse, GetRequest, GetResponse, SetRequest, SetResponse};
 use quorate_store::Store;
-use quorate_store::auth::{Caller, ROOT};
 use quorate_store::policy::Update;
 use tonic::{Request, Response, Status};
 
@@ -55,14 +50,8 @@ impl Tenants for Service {
     async fn set(&self, request: Request<SetRequest>) -> Result<Response<SetResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         validate(&request.edits)?;
-        self.check_admin(&credentials).await?;
-        let (member, raft) = (&self.member, self.member.raft());
-        match raft.leader() {
-            _ if !raft.capabilities().policy => edit(member, request.edits, None).await,
-            NO_MEMBER => Err(status::no_leader()),
-            leader if leader == raft.identity().member_id => edit_as_leader(member, request.edits).await,
-            leader => forward(member, leader, request).await,
-        }?;
+        let caller = self.check_admin(&credentials).await?;
+        update::propose(&self.member, caller, Update { edits: request.edits, ..Update::default() }).await?;
         Ok(Response::new(SetResponse {}))
     }
 
@@ -93,11 +82,8 @@ impl Tenants for PeerService {
         Err(Status::unimplemented("use the client port"))
     }
 
-    async fn set(&self, request: Request<SetRequest>) -> Result<Response<SetResponse>, Status> {
-        // The caller may run a later release.
-        validate(&request.get_ref().edits)?;
-        edit_as_leader(&self.0, request.into_inner().edits).await?;
-        Ok(Response::new(SetResponse {}))
+    async fn set(&self, _: Request<SetRequest>) -> Result<Response<SetResponse>, Status> {
+        Err(Status::unimplemented("use the client port"))
     }
 
     async fn disconnect(&self, request: Request<DisconnectRequest>) -> Result<Response<DisconnectResponse>, Status> {
@@ -109,39 +95,4 @@ impl Tenants for PeerService {
 fn validate(edits: &[Edit]) -> Result<(), Status> {
     let checked = edits.iter().try_for_each(quorate_policy::validate);
     checked.map_err(|problem| Status::invalid_argument(format!("etcdserver: {problem}")))
-}
-
-async fn forward(member: &Member, leader: u64, request: SetRequest) -> Result<(), Status> {
-    let raft = member.raft();
-    let urls = raft.status().members.into_iter().find(|other| other.id == leader).map(|leader| leader.peer_urls);
-    let mut client = TenantsClient::new(raft.insight_channel(leader, &urls.unwrap_or_default())?);
-    match tokio::time::timeout(raft.request_timeout(), client.set(raft.peer_request(leader, request.clone()))).await {
-        // The client expects this member to enforce the rule.
-        Ok(Ok(_)) => raft.read_barrier().await.map(drop).map_err(status::raft),
-        Ok(Err(status)) if peers::is_too_old(&status) => {
-            let _serial = member.policy_edits().lock().await;
-            edit(member, request.edits, None).await
-        }
-        Ok(Err(status)) if status.message().starts_with("etcdserver: ") => {
-            Err(Status::new(status.code(), status.message()))
-        }
-        Ok(Err(_)) | Err(_) => Err(status::raft(quorate_consensus::Error::LeaderFailed)),
-    }
-}
-
-async fn edit_as_leader(member: &Member, edits: Vec<Edit>) -> Result<(), Status> {
-    let _serial = member.policy_edits().lock().await;
-    let term = member.raft().confirm_leadership().await.map_err(update::retryable)?.term;
-    // An earlier edit may have timed out.
-    member.raft().wait_log_applied().await.map_err(status::raft)?;
-    edit(member, edits, Some(term)).await
-}
-
-async fn edit(member: &Member, edits: Vec<Edit>, term: Option<u64>) -> Result<(), Status> {
-    let update = match v1::changes(&member.store().policy(), &edits) {
-        Some(changes) => Update { changes, ..Update::default() },
-        None => Update { edits, ..Update::default() },
-    };
-    let root = Caller { name: ROOT.to_owned(), revision: member.store().auth().revision() };
-    update::propose(member, root, update, term).await
 }

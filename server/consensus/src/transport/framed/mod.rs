@@ -2,7 +2,7 @@
 //! messages, for which HTTP/2 and gRPC would cost more CPU time than Raft.
 //!
 //! They are only an optimisation. A member tries the upgrade once gRPC works, and returns to gRPC after any failure.
-//! So older releases need no special case, and only gRPC reports errors. A connection carries either one stream of
+//! So only gRPC reports errors. A connection carries either one stream of
 //! [`appends`], or concurrent [`calls`]. `proto/proto/quorate/peer.proto` defines their messages.
 
 pub mod appends;
@@ -35,7 +35,8 @@ use super::wire::MAX_MESSAGE_BYTES;
 
 /// The value of the `Upgrade` header.
 pub const PROTOCOL: &str = "quorate-framed/2";
-/// Set on the upgrade request and response by members that send pings between appends, and respond to them.
+/// Set on the upgrade request and its response. Without it, members of 0.2.0 would take no part in the pings between
+/// appends.
 pub const PINGS_HEADER: &str = "x-quorate-ping";
 pub const APPENDS_PATH: &str = "/quorate/framed/appends";
 pub const CALLS_PATH: &str = "/quorate/framed/calls";
@@ -107,7 +108,7 @@ impl Transport {
         2 * self.timing.inactivity
     }
 
-    /// Opens a framed connection. Returns `None` if the peer is unreachable, refuses it, or runs an older release.
+    /// Opens a framed connection. Returns `None` if the peer is unreachable or refuses it.
     async fn open_framed(&self, target: u64, path: &'static str) -> Option<Connection> {
         let opened = tokio::time::timeout(self.timing.inactivity, self.request_upgrade(target, path)).await.ok()?;
         let remote_peer_id = format!("{target:x}");
@@ -131,11 +132,7 @@ impl Transport {
         request.headers_mut().extend(metadata.into_headers());
 
         let io = Metered::new(connector.connect().await?, self.observer.meter(target));
-        let (headers, upgraded) = switch_protocols(io, request).await?;
-        if path == APPENDS_PATH && !headers.contains_key(PINGS_HEADER) {
-            return Err("the peer's release accepts no pings between appends".into());
-        }
-        Ok(Box::new(TokioIo::new(upgraded)))
+        Ok(Box::new(TokioIo::new(switch_protocols(io, request).await?)))
     }
 }
 
@@ -143,13 +140,10 @@ impl Transport {
 fn switch_protocols(
     io: impl Io + 'static,
     request: http::Request<Empty<Bytes>>,
-) -> BoxFuture<'static, hyper::Result<(http::HeaderMap, Upgraded)>> {
+) -> BoxFuture<'static, hyper::Result<Upgraded>> {
     Box::pin(async move {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
-        let upgraded = async {
-            let response = sender.send_request(request).await?;
-            Ok((response.headers().clone(), hyper::upgrade::on(response).await?))
-        };
+        let upgraded = async { hyper::upgrade::on(sender.send_request(request).await?).await };
         Ok(try_join(upgraded, connection.with_upgrades()).await?.0)
     })
 }

@@ -187,9 +187,8 @@ mod tests {
 
     #[test]
     fn quota_is_shown_above_and_below_its_prefix() {
-        let rule = Quota { prefix: "/a/".into(), max_keys: Some(10), ..Default::default() };
-        let quotas = vec![QuotaStatus { quota: Some(rule), keys: 9, ..Default::default() }];
-        let status = quorate_policy::v1::rules(GetResponse { quotas, ..Default::default() }).remove(0);
+        let keys = |count| [(Maximum::Keys.name().to_owned(), count)].into();
+        let status = Rule { subject: "/a/".into(), maxima: keys(10), usage: keys(9), ..Rule::default() };
         for prefix in ["", "/a/b/"] {
             let row = quota(&status, prefix.as_bytes()).unwrap().into_string();
             assert!(row.contains("9 of 10 <meter") && row.contains("value=\"90\""), "{row}");
