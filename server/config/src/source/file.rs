@@ -358,7 +358,7 @@ cipher-suites: [
         let latin = [b"# r\xe9glages\n", SAMPLE.as_bytes()].concat();
         assert_eq!(
             error_line(read_bytes(&latin)),
-            "cannot read --config-file f: line 1 isn't UTF-8, but probably Windows-1252: save the file as UTF-8"
+            "cannot read --config-file f: line 1 isn't valid UTF-8: save the file as UTF-8"
         );
     }
 
