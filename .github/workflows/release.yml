@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
           persist-credentials: false
-          # One test upgrades from an earlier commit.
+          # One test upgrades from the previous release.
           fetch-depth: 0
       # The container's user doesn't own the checkout.
       - run: git config --global --add safe.directory "$PWD"

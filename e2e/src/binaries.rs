@@ -92,9 +92,9 @@ pub fn client(language: &str) -> Result<PathBuf, Error> {
     require_file(dir_from_env("QUORATE_CLIENTS", "bin/clients").join(language), PREPARE_HINT)
 }
 
-/// Returns a path in a release that was built from git history, such as `previous/etcd` or `earlier-operator/charts`.
-pub fn from_history(path: &str) -> Result<PathBuf, Error> {
-    require_file(repository().join("bin").join(path), PREPARE_HINT)
+/// Returns a path in the previous release, which is built from Git history, such as `etcd` or `charts`.
+pub fn previous(path: &str) -> Result<PathBuf, Error> {
+    require_file(repository().join("bin/previous").join(path), PREPARE_HINT)
 }
 
 /// Returns the path of the release artifact whose name has this prefix and suffix, with any version in between.

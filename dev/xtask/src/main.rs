@@ -31,7 +31,7 @@ use build::Build;
 use clap::{Parser, Subcommand};
 use paths::Paths;
 use pgo::Profiles;
-use prerequisite::{azurite, clients, debian, earlier, images, python, tools};
+use prerequisite::{azurite, clients, debian, images, previous, python, tools};
 use run::Failure;
 
 #[derive(Parser)]
@@ -69,10 +69,7 @@ enum Task {
     /// Builds archives of the container images from the binaries of `cargo build` and bin/tools/, and links them in
     /// bin/images/.
     Images,
-    /// Builds the binaries of the first release, and the images of earlier releases. Links them in bin/earlier/ and
-    /// bin/images/.
-    Earlier,
-    /// Builds the releases that rolling upgrades begin with: 90d04af5 in bin/previous/, and cec0e9d6 in bin/cec0e9d6/.
+    /// Builds the previous release, from which the upgrade tests start. Links it in bin/previous/ and bin/images/.
     Previous,
     /// Builds the files of a release in bin/release/.
     Release {
@@ -148,8 +145,7 @@ fn perform(task: Task) -> Result<(), Failure> {
         }
         Task::Debian => debian::build(&paths),
         Task::Images => images::build(&paths),
-        Task::Earlier => earlier::build(&paths),
-        Task::Previous => earlier::previous(&paths),
+        Task::Previous => previous::images(&paths),
         Task::Release { archs, profiles } => {
             let archs = if archs.is_empty() { Arch::ALL.to_vec() } else { archs };
             release::build_artifacts(

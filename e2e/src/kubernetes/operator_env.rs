@@ -238,20 +238,12 @@ impl OperatorEnv {
 
     /// Returns an mTLS dialer for the client Service, for use in the control plane's network.
     pub async fn dial(&self, name: &str) -> Result<Dialer, Error> {
-        let endpoint = format!("https://{}", self.address(name).await?);
-        Ok(Dialer::new(vec![endpoint], options(self.kubernetes.api(), self.namespace, name).await?))
+        dial(&self.kubernetes, self.namespace, name).await
     }
 
     /// Returns a plaintext dialer for the client Service.
     pub async fn plain_dial(&self, name: &str) -> Result<Dialer, Error> {
-        Ok(Dialer::from(&[format!("http://{}", self.address(name).await?)]))
-    }
-
-    /// Returns the address of the client Service.
-    async fn address(&self, name: &str) -> Result<String, Error> {
-        let service = self.path(&format!("services/{name}-client"));
-        let service = self.kubernetes.api().expect(Method::GET, &service, None).await?;
-        Ok(format!("{}:2379", host(service["spec"]["clusterIP"].as_str().unwrap_or_default())))
+        Ok(Dialer::from(&[format!("http://{}", address(self.kubernetes.api(), self.namespace, name).await?)]))
     }
 
     /// Like [`OperatorEnv::dial`], but reloads the Secret every few seconds, as an application with a mounted Secret
@@ -285,6 +277,19 @@ impl OperatorEnv {
         })
         .await
     }
+}
+
+/// Returns a dialer for a cluster's client Service, with the certificate that the operator has issued for its clients.
+pub async fn dial(kubernetes: &Kubernetes, namespace: &str, name: &str) -> Result<Dialer, Error> {
+    let endpoint = format!("https://{}", address(kubernetes.api(), namespace, name).await?);
+    Ok(Dialer::new(vec![endpoint], options(kubernetes.api(), namespace, name).await?))
+}
+
+/// Returns the address of a cluster's client Service.
+async fn address(api: &Api, namespace: &str, name: &str) -> Result<String, Error> {
+    let path = format!("/api/v1/namespaces/{namespace}/services/{name}-client");
+    let service = api.expect(Method::GET, &path, None).await?;
+    Ok(format!("{}:2379", host(service["spec"]["clusterIP"].as_str().unwrap_or_default())))
 }
 
 /// Starts a Kubernetes cluster with the CRDs, but no operator. Its nodes have the images of the server and the

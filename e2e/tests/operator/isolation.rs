@@ -20,8 +20,8 @@ const MAX_EXTREME_VALUES: usize = 4;
 /// Maximum number of mutations tried per object. Half of an EtcdRestore's fields belong to its other form.
 const ATTEMPTS: usize = 120;
 
-/// Returns resources that the previous release's CRDs accept but its operator can't deserialize, each with the
-/// offending field.
+/// Returns resources that the operator can't deserialize, each with the offending field. A cluster may have stored them
+/// before the CRDs refused them.
 fn unreadable() -> [(Value, &'static str); 4] {
     let latest = json!({"backupName": "absent", "select": {"time": "9999-12-31T23:59:59Z"}});
     let sidecar =
@@ -36,25 +36,36 @@ fn unreadable() -> [(Value, &'static str); 4] {
     ]
 }
 
-/// Creates the resources of [`unreadable`]. The previous release's CRDs must be installed.
+/// Creates the resources of [`unreadable`], while their CRDs lack the rules and bounds that refuse them.
 pub async fn store_unreadable_resources(namespace: Namespace<'_>) {
-    // Temporarily change `int32` fields to `int64` in the CRD, so that the test can store out-of-range numbers.
-    // Kubernetes 1.34 accepts such numbers anyway, but the version that the tests run rejects them.
-    let (api, path) = (namespace.kubernetes.api(), crd_path("EtcdCluster"));
-    let versions = api.expect(Method::GET, &path, None).await.unwrap()["spec"]["versions"].take();
-    let unbounded: Value = serde_json::from_str(&versions.to_string().replace(r#""int32""#, r#""int64""#)).unwrap();
-    let set = async |versions: Value| {
-        // helm refuses to upgrade fields that belong to another manager.
-        let path = format!("{path}?fieldManager=helm");
-        api.expect(Method::PATCH, &path, Some(&json!({"spec": {"versions": versions}}))).await.unwrap();
-    };
-    set(unbounded).await;
+    let api = namespace.kubernetes.api();
     for (object, _) in unreadable() {
+        // helm refuses to upgrade fields that belong to another manager.
+        let path = format!("{}?fieldManager=helm", crd_path(text(&object["kind"])));
+        let set = async |versions: Value| {
+            api.expect(Method::PATCH, &path, Some(&json!({"spec": {"versions": versions}}))).await.unwrap();
+        };
+        let versions = api.expect(Method::GET, &path, None).await.unwrap()["spec"]["versions"].take();
+        set(unbounded(&versions)).await;
         let plural = plural(text(&object["kind"]));
         namespace.until_dry_run(&plural, &object, |code, _| code == 201).await;
         namespace.post(&plural, object).await;
+        set(versions).await;
     }
-    set(versions).await;
+}
+
+/// Returns a schema without validation rules and upper bounds.
+fn unbounded(schema: &Value) -> Value {
+    match schema {
+        Value::String(format) if format == "int32" => json!("int64"),
+        Value::Array(items) => items.iter().map(unbounded).collect(),
+        Value::Object(fields) => {
+            let kept =
+                fields.iter().filter(|(name, _)| !["x-kubernetes-validations", "maximum"].contains(&name.as_str()));
+            kept.map(|(name, field)| (name.clone(), unbounded(field))).collect()
+        }
+        other => other.clone(),
+    }
 }
 
 fn crd_path(kind: &str) -> String {

@@ -10,8 +10,6 @@ const DEB_SUFFIX: &str = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else 
 #[ignore = "needs history"]
 async fn deb_upgrade_keeps_data_users_and_settings() {
     let mut debian = Debian::start().await.unwrap();
-    // The earlier release needs to resolve `localhost`.
-    debian.run("echo 127.0.0.1 localhost >/etc/hosts").await.unwrap();
     let earlier = debian.copy_in(&tool(&format!("quorate_0.0.1-1{DEB_SUFFIX}")).unwrap()).unwrap();
     debian.run(&format!("apt-get install --yes {earlier}")).await.unwrap();
     debian.run("echo ETCD_HEARTBEAT_INTERVAL=123 >>/etc/default/quorate").await.unwrap();

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::paths::Paths;
-use crate::prerequisite::{clients, earlier};
+use crate::prerequisite::{clients, previous};
 use crate::run::{self, Failure};
 use crate::{files, release};
 
@@ -65,7 +65,7 @@ fn mirror(paths: &Paths) -> String {
     addresses.lines().find(|address| address.starts_with("http")).unwrap_or(DEFAULT_MIRROR).to_owned()
 }
 
-/// Builds a package of an earlier release in `bin/tools/`.
-pub fn earlier(paths: &Paths) -> Result<(), Failure> {
-    release::package(paths, &earlier::binaries(paths)?, "0.0.1", &paths.tools())
+/// Builds a package of the previous release in `bin/tools/`.
+pub fn previous(paths: &Paths) -> Result<(), Failure> {
+    release::package(paths, &previous::binaries(paths)?, "0.0.1", &paths.tools())
 }

@@ -10,7 +10,7 @@ use crate::arch::{self, Arch};
 use crate::build::{self, Build};
 use crate::paths::Paths;
 use crate::pgo::Profiles;
-use crate::prerequisite::{azurite, clients, debian, earlier, images, python, tools};
+use crate::prerequisite::{azurite, clients, debian, images, previous, python, tools};
 use crate::release;
 use crate::run::Failure;
 
@@ -170,9 +170,15 @@ impl Group {
                 if needs::is_met(paths, "node")? {
                     azurite::build(paths)?;
                 }
-                earlier::previous(paths)
+                if previous::is_available(paths) {
+                    previous::binaries(paths)?;
+                }
+                Ok(())
             }
-            Group::Kubernetes => images::build(paths).and_then(|()| earlier::images(paths)),
+            Group::Kubernetes => {
+                images::build(paths)?;
+                if previous::is_available(paths) { previous::images(paths) } else { Ok(()) }
+            }
             Group::Smoke | Group::Install => {
                 images::build(paths)?;
                 debian::build(paths)?;
@@ -184,7 +190,7 @@ impl Group {
             Group::Release => {
                 images::build(paths)?;
                 debian::build(paths)?;
-                debian::earlier(paths)?;
+                debian::previous(paths)?;
                 tests.env("QUORATE_STATIC", "1");
                 release::build_artifacts(paths, &Arch::ALL.map(Build::Release), &Profiles::default(), paths.release())
             }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::paths::Paths;
-use crate::prerequisite::{clients, earlier};
+use crate::prerequisite::{clients, previous};
 use crate::run::{self, Failure};
 use crate::{files, sources};
 
@@ -53,7 +53,7 @@ pub fn is_met(paths: &Paths, need: &str) -> Result<bool, Failure> {
         "time" | "tools" => true,
         "root" => run::is_root(),
         "ipv6" => std::net::TcpListener::bind("[::1]:0").is_ok(),
-        "history" => earlier::is_available(paths),
+        "history" => previous::is_available(paths),
         "browser" => run::succeeds(&["chromedriver", "--version"]),
         _ => clients::has_toolchain(need).ok_or_else(|| Failure(format!("no prerequisite is named {need:?}")))?,
     })

@@ -17,16 +17,10 @@ pub enum Image {
     Debug,
     /// Our operator.
     Operator,
-    /// The operator of the first release, 82d7c89. Only checkouts with history have images of earlier releases.
-    EarlierOperator,
-    /// The operator of release 90d04af5.
+    /// The operator of the previous release. Only a checkout with history has that release's images.
     PreviousOperator,
-    /// The server of release 90d04af5.
+    /// The server of the previous release.
     PreviousServer,
-    /// The operator of the third release, cec0e9d6.
-    ThirdOperator,
-    /// The server of release cec0e9d6.
-    ThirdServer,
     /// All images of a release, in one archive. [`Image::name`] returns the name of the server image.
     Released,
     /// Upstream's etcd and etcdctl, at the same paths as in our image.
@@ -57,11 +51,8 @@ impl Image {
             Image::Server => "server",
             Image::Debug => "debug",
             Image::Operator => "operator",
-            Image::EarlierOperator => "earlier-operator",
             Image::PreviousOperator => "previous-operator",
             Image::PreviousServer => "previous-server",
-            Image::ThirdOperator => "cec0e9d6-operator",
-            Image::ThirdServer => "cec0e9d6-server",
             Image::Released => "quorate",
             Image::UpstreamEtcd => "upstream-etcd",
             Image::Etcd36 => "etcd-3.6",
@@ -95,12 +86,9 @@ impl Image {
                 .into(),
             // The release archive already contains all tags.
             Image::Released => Vec::new(),
-            // These releases share one tag.
-            Image::PreviousOperator | Image::ThirdOperator => {
-                vec!["ghcr.io/quorate/quorate-operator:v0.1.0".to_owned()]
-            }
-            Image::PreviousServer | Image::ThirdServer => vec!["ghcr.io/quorate/quorate:v0.1.0".to_owned()],
-            Image::EarlierOperator | Image::Debug | Image::Pause | Image::Coredns | Image::Versitygw => Vec::new(),
+            Image::PreviousOperator => vec!["ghcr.io/quorate/quorate-operator:v0.2.0".to_owned()],
+            Image::PreviousServer => vec!["ghcr.io/quorate/quorate:v0.2.0".to_owned()],
+            Image::Debug | Image::Pause | Image::Coredns | Image::Versitygw => Vec::new(),
         }
     }
 

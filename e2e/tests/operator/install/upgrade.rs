@@ -1,27 +1,21 @@
-//! Upgrades the charts and the operators of earlier releases, as users do.
+//! Upgrades the charts and the operator of the previous release, as users do.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use quorate_e2e::binaries::{self, Flavour};
-use quorate_e2e::kubernetes::Image;
+use quorate_e2e::binaries;
 use quorate_e2e::kubernetes::api::is_true;
+use quorate_e2e::kubernetes::{Image, operator_env};
 use serde_json::{Value, json};
 
 use crate::install::chart::HelmEnv;
 use crate::install::platforms::{NAMESPACE, back_up};
 use crate::isolation;
-use crate::support::namespace::{Namespace, is_current, items, text};
+use crate::support::namespace::{Namespace, is_current, items};
+use crate::support::writer::Writer;
 
 const SYSTEM: &str = "quorate-system";
 const CLUSTER: &str = "etcdclusters/sample";
 const SCHEDULE: &str = "etcdbackupschedules/nightly";
-
-/// Returns the uids of the members' pods.
-async fn pods(namespace: Namespace<'_>) -> BTreeSet<String> {
-    let pods = namespace.get("pods?labelSelector=quorate.io%2Fcluster%3Dsample").await;
-    items(&pods).iter().map(|pod| text(&pod["metadata"]["uid"]).to_owned()).collect()
-}
 
 /// Runs `helm install` or `helm upgrade` for the operator, with the chart's default values.
 async fn helm_with_defaults(env: &HelmEnv, command: &str, charts: &Path) {
@@ -29,11 +23,11 @@ async fn helm_with_defaults(env: &HelmEnv, command: &str, charts: &Path) {
     env.helm(&[command, "quorate-operator", &chart, "--namespace", SYSTEM, "--wait", "--timeout=3m"]).await;
 }
 
-/// Starts Kubernetes with the images of an earlier release too.
-async fn start(images: &[Image]) -> HelmEnv {
+/// Starts Kubernetes with the images of the previous release too.
+async fn start() -> HelmEnv {
     let env = HelmEnv::start().await;
-    for image in images {
-        env.kubernetes.load(*image).await.unwrap();
+    for image in [Image::PreviousOperator, Image::PreviousServer] {
+        env.kubernetes.load(image).await.unwrap();
     }
     env.namespace(SYSTEM).await;
     env.namespace(NAMESPACE).await;
@@ -52,12 +46,13 @@ async fn install_cluster(env: &HelmEnv, charts: &Path) -> String {
 /// restored.
 async fn backups_work(namespace: Namespace<'_>, old: &str) {
     namespace.put("sample", "later", "too").await;
+    let revision = namespace.get(SCHEDULE).await["status"]["lastSuccess"]["revision"].as_i64();
     // Trigger another backup by changing the cron expression to every minute. The operator treats the last full minute
     // as a missed run and starts a backup at once.
     namespace.patch_spec(SCHEDULE, json!({"schedule": "* * * * *"})).await;
     let has_another = |schedule: &Value| {
-        let has_later_key = schedule["status"]["lastSuccess"]["revision"] == 3;
-        has_later_key && is_true(schedule, "Ready") && is_true(schedule, "Recording")
+        let is_later = schedule["status"]["lastSuccess"]["revision"].as_i64() > revision;
+        is_later && is_true(schedule, "Ready") && is_true(schedule, "Recording")
     };
     let restore = json!({"bootstrap": {"restore": {"backupName": old}}});
     tokio::join!(namespace.until("another backup", SCHEDULE, has_another), namespace.cluster("copy", restore));
@@ -66,58 +61,26 @@ async fn backups_work(namespace: Namespace<'_>, old: &str) {
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn upgrade_from_first_release_keeps_pods_and_backups() {
-    let charts = binaries::from_history("earlier-operator/charts").unwrap();
-    let env = start(&[Image::EarlierOperator]).await;
-    let chart = charts.join("quorate-operator").display().to_string();
-    let images = [Image::EarlierOperator, Image::server(Flavour::under_test())];
-    env.install_operator_chart(&chart, images, &["install", "quorate-operator"], SYSTEM, &["replicas=1"]).await;
+async fn helm_upgrade_rolls_members_under_writes_and_keeps_backups() {
+    let (env, charts) = (start().await, binaries::previous("charts").unwrap());
+    helm_with_defaults(&env, "install", &charts).await;
     let backup = install_cluster(&env, &charts).await;
     let namespace = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE };
-    let before = pods(namespace).await;
-
-    env.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
-    env.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
-    // The upgraded operator must add the `Ready` condition and `status.update`. The old operator, release 82d7c89,
-    // wrote neither.
-    let cluster = namespace.ready(CLUSTER).await;
-    let update = &cluster["status"]["update"];
-    assert!(update.is_object() && (update["phase"].is_null() || update["phase"] == "Done"), "{update:#}");
-    assert_eq!(pods(namespace).await, before);
-    backups_work(namespace, &backup).await;
-}
-
-#[tokio::test]
-#[ignore = "needs history"]
-async fn upgrade_from_90d04af5_rolls_members_and_keeps_backups() {
-    let env = start(&[Image::PreviousOperator, Image::PreviousServer]).await;
-    let charts = binaries::from_history("previous/charts").unwrap();
-    let (before, backup) = install_with_defaults(&env, &charts).await;
+    let before = namespace.ready(CLUSTER).await;
     let unreadable = Namespace::empty(&env.kubernetes, "unreadable").await;
     isolation::store_unreadable_resources(unreadable).await;
-    upgrade_with_defaults(&env, &before, &backup).await;
+
+    // The clients keep the certificate that they have loaded before the upgrade.
+    let dial = operator_env::dial(&env.kubernetes, NAMESPACE, "sample").await.unwrap();
+    let writer = Writer::start_in(&env.kubernetes, dial.clone());
+    upgrade_with_defaults(&env, &before).await;
+    writer.check_history_at(dial).await;
+    backups_work(namespace, &backup).await;
     isolation::unreadable_resources_name_their_fields(unreadable).await;
 }
 
-#[tokio::test]
-#[ignore = "needs history"]
-async fn upgrade_from_cec0e9d6_rolls_members_and_keeps_backups() {
-    let env = start(&[Image::ThirdOperator, Image::ThirdServer]).await;
-    let charts = binaries::from_history("cec0e9d6/charts").unwrap();
-    let (before, backup) = install_with_defaults(&env, &charts).await;
-    upgrade_with_defaults(&env, &before, &backup).await;
-}
-
-/// Installs both charts. Returns the Ready cluster, and the name of its backup.
-async fn install_with_defaults(env: &HelmEnv, charts: &Path) -> (Value, String) {
-    helm_with_defaults(env, "install", charts).await;
-    let backup = install_cluster(env, charts).await;
-    let before = Namespace { kubernetes: &env.kubernetes, name: NAMESPACE }.ready(CLUSTER).await;
-    (before, backup)
-}
-
 /// Upgrades both charts, and checks that the members get the default image that only the new operator knows.
-async fn upgrade_with_defaults(env: &HelmEnv, before: &Value, backup: &str) {
+async fn upgrade_with_defaults(env: &HelmEnv, before: &Value) {
     helm_with_defaults(env, "upgrade", &binaries::repository().join("charts")).await;
     env.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
     let image = Image::Released.name();
@@ -131,6 +94,5 @@ async fn upgrade_with_defaults(env: &HelmEnv, before: &Value, backup: &str) {
     assert_eq!(after["status"]["clusterId"], before["status"]["clusterId"]);
     let pods = namespace.get("pods?labelSelector=quorate.io%2Fcluster%3Dsample").await;
     assert!(items(&pods).iter().all(|pod| pod["spec"]["containers"][0]["image"] == image), "{pods:#}");
-    assert_eq!(namespace.contents("sample").await, "greeting hello");
-    backups_work(namespace, backup).await;
+    assert!(namespace.contents("sample").await.starts_with("greeting hello"));
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_e2e::history::{Committed, Dialer, HistoryStats, Traffic, check};
 use quorate_e2e::kubernetes::operator_env::AbortOnDrop;
-use quorate_e2e::kubernetes::{NetnsRuntime, OperatorEnv};
+use quorate_e2e::kubernetes::{Kubernetes, NetnsRuntime, OperatorEnv};
 
 const PREFIX: &str = "history/";
 /// Pause between the requests of a client. It is short compared with an election or a restart.
@@ -25,7 +25,11 @@ impl Writer {
     }
 
     pub fn start_at(env: &OperatorEnv, dial: Dialer) -> Writer {
-        let netns = env.netns_runtime().unwrap();
+        Writer::start_in(&env.kubernetes, dial)
+    }
+
+    pub fn start_in(kubernetes: &Kubernetes, dial: Dialer) -> Writer {
+        let netns = kubernetes.netns_runtime().unwrap();
         let traffic = netns.enter(|| Traffic::start_with_pause(dial, PREFIX, 3, 8, rand::random(), Some(THINK_TIME)));
         Writer { netns, traffic, _reloader: None }
     }

@@ -242,9 +242,7 @@ pub async fn wait_for_promotion(cluster: &mut Cluster, at: usize, before: &BTree
     wait::until("the new member's promotion", EXIT_TIMEOUT, async || {
         let logs = (0..cluster.members().len()).filter_map(|other| Some(cluster.member(other).running().ok()?.log()));
         let logs: String = logs.collect();
-        // Release 90d04af5, which is the leader in the upgrade tests, logs the second message.
-        let is_promotion =
-            |line: &str| line.contains("promoting a member that has caught up") || line.contains("gets its vote");
+        let is_promotion = |line: &str| line.contains("promoting a member that has caught up");
         let is_promoted = logs.lines().any(|line| is_promotion(line) && line.contains(&format!("{id:x}")));
         Ok(if is_promoted { Check::Ready(()) } else { Check::Pending("not promoted".to_owned()) })
     })

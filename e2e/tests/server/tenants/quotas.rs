@@ -1,9 +1,9 @@
-//! Prefix quotas, and the policy across restores and releases.
+//! Prefix quotas, and the policy across restores.
 
 use std::path::Path;
 
 use etcd_client::{Txn, TxnOp};
-use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::{Ctl, Output};
 use quorate_e2e::cluster::Cluster;
 use serde_json::{Value, json};
@@ -89,59 +89,20 @@ async fn concurrent_sets_through_all_members_take_effect() {
 }
 
 #[tokio::test]
-async fn full_quota_admits_compactor_unless_a_member_may_be_too_old() {
+async fn rule_and_compactor_need_only_a_quorum() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     cluster.transfer_leadership(0).await.unwrap();
+    cluster.member(2).kill().unwrap();
     let (ctl, mut client) = (Etcdctl::new(&cluster, 0), cluster.members()[1].client().await.unwrap());
     let put = |key| TxnOp::put(key, "22", None);
-    for (maximum, proves_upgrade) in [("history", false), ("db", true)] {
+    for maximum in ["history", "db"] {
         ctl.ok(&format!("quota set c --max-keys 0 --max-{maximum}-bytes 0")).await;
         client.txn(Txn::new().and_then([put("compact_rev_key"), put("c/compact_rev_key")])).await.unwrap();
         client.txn(Txn::new().and_then([put("compact_rev_key"), put("c")])).await.unwrap_err();
-        cluster.member(2).kill().unwrap();
-        assert_eq!(client.txn(Txn::new().and_then([put("compact_rev_key")])).await.is_ok(), proves_upgrade);
-        cluster.launch(2).unwrap();
-        cluster.member(2).ready().await.unwrap();
     }
+    cluster.launch(2).unwrap();
+    cluster.member(2).ready().await.unwrap();
     cluster.check_hashes_match().await.unwrap();
-}
-
-#[tokio::test]
-#[ignore = "needs history"]
-async fn only_new_maxima_exclude_release_0_1_2() {
-    let old = binaries::from_history("cec0e9d6/etcd").unwrap();
-    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
-    cluster.member(0).set_binary(&old);
-    cluster.launch_all().await.unwrap();
-    let [first, ctl] = [0, 1].map(|at| Etcdctl::new(&cluster, at));
-    for leader in [0, 2] {
-        cluster.transfer_leadership(leader).await.unwrap();
-        first.ok(&format!("quota set c --max-bytes {leader}")).await;
-        assert_eq!(ctl.json(&format!("quota set c --max-keys {leader}")).await[0]["max_bytes"], leader);
-        ctl.fails("limit set a --max-leases 1", "so upgrade it").await;
-        let compactor = Txn::new().and_then([TxnOp::put("compact_rev_key", "1", None)]);
-        let refusal = cluster.members()[1].client().await.unwrap().txn(compactor).await.unwrap_err();
-        assert!(refusal.to_string().contains(NO_SPACE), "{refusal}");
-    }
-
-    let id = cluster.members()[0].id().await.unwrap();
-    cluster.member(0).terminate().await.unwrap();
-    // After the kill, the rule is only in the WAL. After the graceful stop, it is in the store.
-    for (line, is_killed) in [("limit set a --max-leases 1", true), ("limit list", false), ("limit delete a", false)] {
-        cluster.member(0).set_flavour(Flavour::Quorate);
-        cluster.launch(0).unwrap();
-        cluster.member(0).ready().await.unwrap();
-        first.ok(line).await;
-        if is_killed { cluster.member(0).kill() } else { cluster.member(0).terminate().await.map(drop) }.unwrap();
-        cluster.member(0).set_binary(&old);
-        cluster.launch(0).unwrap();
-        if !line.contains("delete") {
-            assert!(!cluster.member(0).running().unwrap().wait_for_exit().await.unwrap().success());
-            cluster.member(0).kill().unwrap();
-        }
-    }
-    cluster.member(0).ready().await.unwrap();
-    assert_eq!(cluster.members()[0].id().await.unwrap(), id);
 }
 
 #[tokio::test]
@@ -219,45 +180,6 @@ async fn restore_keeps_rules_unless_etcd_runs_on_the_data() {
     etcd.launch_all().await.unwrap();
     assert_eq!(ctl.json("quota list").await, json!([]));
     assert_eq!(ctl.json("get /a/ --prefix").await["count"], 2);
-}
-
-#[tokio::test]
-#[ignore = "needs history"]
-async fn first_rule_is_refused_while_a_member_is_too_old() {
-    let mut cluster = Cluster::builder(Flavour::Quorate, 2).prepare().unwrap();
-    cluster.member(1).set_binary(&binaries::from_history("previous/etcd").unwrap());
-    cluster.launch_all().await.unwrap();
-    let output = Etcdctl::new(&cluster, 0).run("quota set /a/ --max-keys 1").await;
-    let id = format!("{:x}", cluster.members()[1].id().await.unwrap());
-    assert!(output.stderr.contains(&id) && output.stderr.contains("so upgrade it"), "{output:?}");
-}
-
-#[tokio::test]
-#[ignore = "needs history"]
-async fn previous_release_exits_with_data_intact_until_rules_are_deleted() {
-    let previous = binaries::from_history("previous/etcd").unwrap();
-    let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
-    let ctl = Etcdctl::new(&cluster, 0);
-    ctl.ok("quota set /a/ --max-keys 1").await;
-    ctl.ok("put /a/1 x").await;
-    ctl.fails("put /a/2 x", NO_SPACE).await;
-    // After the kill, the rule is only in the WAL. After the graceful stop, it is in the store.
-    cluster.member(0).kill().unwrap();
-    for line in ["quota list", "quota delete /a/"] {
-        cluster.member(0).set_binary(&previous);
-        cluster.launch(0).unwrap();
-        let process = cluster.member(0).running().unwrap();
-        assert!(!process.wait_for_exit().await.unwrap().success());
-        assert!(process.log().contains("invalid tag value: 0"), "{}", process.log());
-        cluster.member(0).kill().unwrap();
-        cluster.member(0).set_flavour(Flavour::Quorate);
-        cluster.launch_all().await.unwrap();
-        assert!(ctl.ok(line).await.contains("/a/"));
-        cluster.member(0).terminate().await.unwrap();
-    }
-    cluster.member(0).set_binary(&previous);
-    cluster.launch_all().await.unwrap();
-    assert_eq!(ctl.ok("get /a/ --prefix").await, "/a/1\nx\n");
 }
 
 /// Some restore tools would keep an owner and others drop it, so the restored members would count differently.

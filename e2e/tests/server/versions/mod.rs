@@ -4,7 +4,6 @@ pub(crate) mod downgrade;
 pub(crate) mod earlier;
 pub(crate) mod format;
 pub(crate) mod migration;
-mod mirror;
 mod mixed;
 pub(crate) mod takeover;
 mod upgrade;

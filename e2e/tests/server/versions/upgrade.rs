@@ -1,23 +1,17 @@
-//! Tests rolling upgrades from earlier releases, and the rollback. The mixed-version cluster must keep working.
+//! Tests rolling upgrades from the previous release, and the rollback. The mixed-version cluster must keep working.
 
-use std::time::Duration;
-
-use etcd_client::{CompactionOptions, DeleteOptions, GetOptions};
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::history::{Dialer, Traffic};
-use quorate_e2e::wait::{self, Check};
 
 use crate::cluster::{PREFIX, check_history, wait_for_progress};
 use crate::recovery::data_loss::{count_keys, member_ids, wait_for_rejoin};
 use crate::recovery::replacement::{KEYS, prepare_cluster, start_and_fill};
+use crate::tenants::quotas::Etcdctl;
 
-const SERVER_90D04AF5: &str = "previous/etcd";
-pub(super) const SERVER_CEC0E9D6: &str = "cec0e9d6/etcd";
-
-/// Returns three members of an earlier release that haven't started.
-fn earlier_cluster(server: &str) -> Cluster {
-    let previous = binaries::from_history(server).unwrap();
+/// Returns three members of the previous release that haven't started.
+fn previous_cluster() -> Cluster {
+    let previous = binaries::previous("etcd").unwrap();
     let mut cluster = prepare_cluster();
     (0..3).for_each(|at| cluster.member(at).set_binary(&previous));
     cluster
@@ -30,9 +24,9 @@ async fn upgrade(cluster: &mut Cluster, at: usize) {
     cluster.member(at).ready().await.unwrap();
 }
 
-async fn roll_back(cluster: &mut Cluster, at: usize, server: &str) {
+async fn roll_back(cluster: &mut Cluster, at: usize) {
     cluster.member(at).terminate().await.unwrap();
-    cluster.member(at).set_binary(&binaries::from_history(server).unwrap());
+    cluster.member(at).set_binary(&binaries::previous("etcd").unwrap());
     cluster.launch(at).unwrap();
     cluster.member(at).ready().await.unwrap();
 }
@@ -54,18 +48,8 @@ async fn assert_all_serve(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs history"]
-async fn rolling_upgrade_from_90d04af5_and_rollback_stay_linearizable_under_load() {
-    upgrade_and_roll_back(SERVER_90D04AF5).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs history"]
-async fn rolling_upgrade_from_cec0e9d6_and_rollback_stay_linearizable_under_load() {
-    upgrade_and_roll_back(SERVER_CEC0E9D6).await;
-}
-
-async fn upgrade_and_roll_back(server: &str) {
-    let mut cluster = earlier_cluster(server);
+async fn rolling_upgrade_and_rollback_stay_linearizable_under_load() {
+    let mut cluster = previous_cluster();
     cluster.launch_all().await.unwrap();
     let before = member_ids(&cluster).await;
     let traffic = Traffic::start_light(Dialer::from(&cluster.endpoints()), PREFIX, 6, 12, rand::random());
@@ -82,7 +66,7 @@ async fn upgrade_and_roll_back(server: &str) {
         }
     }
     for at in 0..3 {
-        roll_back(&mut cluster, at, server).await;
+        roll_back(&mut cluster, at).await;
         assert_all_serve(&cluster).await;
         wait_for_progress(&progress, "a rollback").await;
     }
@@ -90,45 +74,23 @@ async fn upgrade_and_roll_back(server: &str) {
     check_history(&cluster, traffic).await;
 }
 
-/// An earlier release compacts without updating the index log, which would then revive the deleted keys.
 #[tokio::test]
 #[ignore = "needs history"]
-async fn large_member_has_changes_of_earlier_release_after_rollback_and_upgrade() {
-    let keys = async |cluster: &Cluster| {
-        let options = GetOptions::new().with_all_keys().with_keys_only();
-        let found = cluster.client().await.unwrap().get("", Some(options)).await.unwrap();
-        found.kvs().iter().map(|pair| pair.key_str().unwrap().parse().unwrap()).collect::<Vec<u32>>()
-    };
-    let mut cluster = Cluster::builder(Flavour::Quorate, 1).start().await.unwrap();
-    let mut client = cluster.client().await.unwrap();
-    for key in 100..500 {
-        client.put(key.to_string(), vec![key as u8; 1 << 20], None).await.unwrap();
+async fn members_of_both_releases_edit_rules_under_either_leader() {
+    let mut cluster = previous_cluster();
+    cluster.launch_all().await.unwrap();
+    upgrade(&mut cluster, 0).await;
+    for leader in [0, 1] {
+        cluster.transfer_leadership(leader).await.unwrap();
+        for (at, maximum) in ["keys", "bytes", "history-bytes"].into_iter().enumerate() {
+            Etcdctl::new(&cluster, at).ok(&format!("quota set {leader} --max-{maximum} 9")).await;
+        }
     }
-    wait_for_index_log(&cluster).await;
-
-    roll_back(&mut cluster, 0, SERVER_CEC0E9D6).await;
-    assert_eq!(keys(&cluster).await, Vec::from_iter(100..500));
-    let mut client = cluster.client().await.unwrap();
-    client.delete("1", Some(DeleteOptions::new().with_prefix())).await.unwrap();
-    let revision = client.put("500", "", None).await.unwrap().header().unwrap().revision();
-    client.compact(revision, Some(CompactionOptions::new().with_physical())).await.unwrap();
-
-    // The first start writes a new index log, and the second one reads it.
-    for _ in 0..2 {
-        upgrade(&mut cluster, 0).await;
-        assert_eq!(keys(&cluster).await, Vec::from_iter(200..=500));
-        wait_for_index_log(&cluster).await;
+    for at in 0..3 {
+        let list = Etcdctl::new(&cluster, at).ok("quota list").await;
+        assert!(list.lines().count() == 3 && !list.contains("none"), "{list}");
     }
-}
-
-async fn wait_for_index_log(cluster: &Cluster) {
-    let dir = cluster.members()[0].data_dir().join("member/store/rows-0");
-    let waiting = wait::until("the index log", Duration::from_secs(60), async || {
-        let mut files = std::fs::read_dir(&dir).into_iter().flatten().flatten();
-        let is_written = files.any(|file| file.metadata().is_ok_and(|file| file.len() > 0));
-        Ok(if is_written { Check::Ready(()) } else { Check::Pending("no block".into()) })
-    });
-    waiting.await.unwrap();
+    cluster.check_hashes_match().await.unwrap();
 }
 
 #[tokio::test]
@@ -145,7 +107,7 @@ async fn upgraded_leader_replaces_old_release_member_after_wal_loss() {
 
 /// Upgrades one member. Then member 2 loses its WAL while member 0 leads.
 async fn replace_in_mixed_cluster(upgraded: usize) {
-    let mut cluster = earlier_cluster(SERVER_90D04AF5);
+    let mut cluster = previous_cluster();
     let before = start_and_fill(&mut cluster).await;
     upgrade(&mut cluster, upgraded).await;
     cluster.transfer_leadership(0).await.unwrap();

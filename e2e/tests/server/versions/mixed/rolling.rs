@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 use super::workload::{Workload, put_leased};
 use super::{Mixed, TIMEOUT, add_users, retry};
-use crate::versions::upgrade::SERVER_CEC0E9D6;
 
 const USER: &str = "app";
 const PASSWORD: &str = "secret";
@@ -60,13 +59,13 @@ async fn etcd_3_7_members_are_replaced_under_load() {
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
+async fn members_beside_etcd_are_upgraded_from_previous_release_under_load() {
     let mut migration = Migration::start("3.7").await;
     for at in 0..2 {
         let mixed = &mut migration.mixed;
         mixed.terminate(at).await;
         mixed.select(at, Quorate);
-        mixed.cluster.member(at).set_binary(&binaries::from_history(SERVER_CEC0E9D6).unwrap());
+        mixed.cluster.member(at).set_binary(&binaries::previous("etcd").unwrap());
         mixed.launch(&[at]).await;
         migration.workload.wait_for_writes().await;
     }
@@ -85,11 +84,6 @@ async fn members_beside_etcd_are_upgraded_from_cec0e9d6_under_load() {
         migration.workload.wait_for_writes().await;
         migration.mixed.swap(at, Quorate).await;
         migration.check_step().await;
-        if at == 2 {
-            // The old release can't take part in the comparison.
-            let refusal = migration.mixed.etcdctl(0, "takeover finalize").await;
-            assert!(refusal.code != 0 && refusal.stderr.contains("so upgrade it"), "{refusal:?}");
-        }
     }
     migration.finalize().await;
 }

@@ -156,8 +156,6 @@ fn quota(rule: &Rule, prefix: &[u8]) -> Option<Html> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_proto::policy::{GetResponse, Quota, QuotaStatus};
-
     use super::*;
 
     fn node(prefix: &'static str, live_bytes: u64, history_bytes: u64) -> UsageNode {
