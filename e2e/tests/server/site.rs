@@ -56,7 +56,6 @@ async fn follow_released_urls(browser: &Browser, site: &Path) {
         browser.wait_for_text("Operator runbooks").await.unwrap();
         assert_eq!(browser.run("return document.querySelector(':target').id").await.unwrap(), anchor);
     }
-    browser.open(&format!("{docs}/recovery.md")).await.unwrap();
-    browser.click("Quorum loss").await.unwrap();
+    browser.open(&format!("{docs}/operate/recovery.md")).await.unwrap();
     browser.wait_for_text("etcd --force-new-cluster").await.unwrap();
 }

@@ -29,9 +29,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error(
-        "{0} runs etcd or an older Quorate, which can't apply spec.policy: update the image, or remove spec.policy"
-    )]
+    #[error("{0} runs etcd, which can't apply spec.policy: update the image, or remove spec.policy")]
     Unsupported(String),
     #[error("spec.policy is applied, except for the leader priority of {member}: {why}")]
     ZoneUnknown { member: String, why: String },

@@ -21,8 +21,8 @@ pub enum Error {
     TooLarge { bytes: usize, limit: usize },
     /// The server doesn't have one of Quorate's own RPCs.
     #[error(
-        "the server doesn't have this feature, because it is etcd, an older Quorate or a gRPC proxy: connect to a \
-         member that runs this release of Quorate"
+        "the server doesn't have this feature, because it is etcd or a gRPC proxy: connect to a member that runs \
+         this release of Quorate"
     )]
     Unsupported,
     /// Logging in with the user's password failed.

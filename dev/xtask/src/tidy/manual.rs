@@ -7,10 +7,9 @@ const INDEX: &str = "docs/README.md";
 /// The ADRs have their own index.
 const ADR_INDEX: &str = "docs/adr/README.md";
 
-/// What the alerts, messages, charts and units of any release name. Never remove an entry. To rename a heading, keep
-/// its anchor as `<a id="…"></a>`. To move a page, leave one with the title "Moved" and a link.
+/// What the alerts, messages, charts and units of this release and the previous one name. To rename a heading,
+/// keep its anchor as `<a id="…"></a>`. To move a page, leave one with the title "Moved" and a link.
 const STABLE: &[&str] = &[
-    "docs/bitnami.md",
     "docs/migrate/bitnami.md",
     "docs/operate/etcd-chart.md",
     "docs/operate/recovery.md",
@@ -56,8 +55,6 @@ const STABLE: &[&str] = &[
     "docs/operator/sample.yaml",
     "docs/operator/spanning.md#certificates",
     "docs/operator/upgrades.md#an-update-has-failed",
-    "docs/recovery.md",
-    "docs/running.md",
 ];
 
 /// Directories whose files, except for their comments in Rust, reach users.

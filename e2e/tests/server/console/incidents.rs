@@ -9,7 +9,7 @@ use super::session::{Session, read_until};
 use crate::tenants::quotas::Etcdctl;
 
 const END: &str = "</html>";
-const UNSUPPORTED: &str = "it is etcd, an older Quorate";
+const UNSUPPORTED: &str = "it is etcd or a gRPC proxy";
 
 /// Returns a cluster, a client of the user `<i>eve`, and a console of root.
 async fn start(flavour: Flavour) -> (Cluster, Client, Session) {

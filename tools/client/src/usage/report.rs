@@ -70,9 +70,7 @@ impl Report {
     pub fn caveats(&self) -> Vec<&'static str> {
         let mut caveats = Vec::new();
         if !self.has_history {
-            caveats.push(
-                "History is unknown: the server is etcd or an older Quorate. `etcdutl du` shows it for a snapshot.",
-            );
+            caveats.push("History is unknown: the server is etcd. `etcdutl du` shows it for a snapshot.");
         }
         if self.is_partial {
             caveats.push("Only the keys that you may read are counted.");

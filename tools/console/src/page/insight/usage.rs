@@ -36,7 +36,7 @@ pub(crate) fn usage(report: &Report, policy: &Result<Vec<Rule>, String>, may_man
 
 /// Asks before the console reads all values of a large database.
 pub(crate) fn scan_warning(prefix: &[u8]) -> Html {
-    let explanation = "The server is etcd or an older Quorate, which doesn't report sizes. The console can read every \
+    let explanation = "The server is etcd, which doesn't report sizes. The console can read every \
                        value with this prefix instead. In a large database, that slows down other clients.";
     let scan = button(Link::to("usage").with("prefix", prefix).with("scan", "1"), "Read all values");
     with_search(prefix, html!("{}{}", note("warn", "This needs a full scan", explanation), scan.wrap_in_div("row")))
