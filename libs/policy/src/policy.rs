@@ -118,7 +118,7 @@ impl Policy {
         let mut row = Row::default();
         for (kind, subject, maxima) in self.all_rules() {
             if v1::is_complete(kind, subject, maxima) {
-                row.changes.push(v1::change(kind, subject, Some(maxima)));
+                row.changes.push(v1::change(kind, subject, maxima));
             } else {
                 row.edits.push(Edit {
                     kind: kind.into(),
@@ -163,13 +163,13 @@ mod tests {
 
     #[test]
     fn old_maxima_keep_old_format_and_old_clients_keep_new_maxima() {
-        let changes = v1::changes(&Policy::default(), &[limit("a", &[(Reads, 3)])]).unwrap();
+        let changes = vec![v1::change(Kind::Limit, &"a".into(), [(Reads, 3)].into_iter().collect())];
         let old = Policy::default().updated(&changes, &[]);
         assert_eq!(old.format(), Format::V1);
         assert_eq!(old.encode(), pb::UpdateRequest { changes: changes.clone() }.encode_to_vec());
         for edits in [[limit("a", &[(Leases, 4)])], [limit("", &[(Reads, 1)])]] {
             let new = old.updated(&[], &edits);
-            assert_eq!((new.format(), v1::changes(&old, &edits)), (Format::V2, None));
+            assert_eq!(new.format(), Format::V2);
             assert_eq!(new.updated(&changes, &[]), new);
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_proto::policy::{self as pb, change::Change};
 
-use crate::{DEFAULT_USER, Edit, Format, Kind, Maxima, Maximum, Policy, Rule};
+use crate::{DEFAULT_USER, Edit, Kind, Maxima, Maximum};
 
 const QUOTA: [Maximum; 3] = [Maximum::Keys, Maximum::Bytes, Maximum::HistoryBytes];
 const LIMIT: [Maximum; 3] = [Maximum::Reads, Maximum::Writes, Maximum::ExpensiveRanges];
@@ -13,27 +13,10 @@ pub(crate) fn is_complete(kind: Kind, subject: &[u8], maxima: Maxima) -> bool {
     (kind, subject) != (Kind::Limit, DEFAULT_USER) && maxima.iter().all(|(maximum, _)| maximum.is_v1())
 }
 
-pub fn supported_part(mut rule: Rule) -> Option<Rule> {
-    for maximum in Maximum::all(rule.kind()).filter(|maximum| !maximum.is_v1()) {
-        rule.maxima.remove(maximum.name());
-    }
-    is_complete(rule.kind(), &rule.subject, Maxima::default()).then_some(rule)
-}
-
-/// Returns changes with the same effect on `policy` as `edits`, if there are any.
-pub fn changes(policy: &Policy, edits: &[Edit]) -> Option<Vec<pb::Change>> {
-    let edited = policy.updated(&[], edits);
-    let convert =
-        |edit: &Edit| change(edit.kind(), &edit.subject, edited.rules(edit.kind()).get(&edit.subject).copied());
-    (policy.format().max(edited.format()) < Format::V2).then(|| edits.iter().map(convert).collect())
-}
-
-pub(crate) fn change(kind: Kind, subject: &Bytes, maxima: Option<Maxima>) -> pb::Change {
-    let change = match (kind, maxima) {
-        (Kind::Quota, Some(maxima)) => Change::SetQuota(quota(subject, maxima)),
-        (Kind::Quota, None) => Change::RemoveQuota(subject.clone()),
-        (Kind::Limit, Some(maxima)) => Change::SetUserLimit(limit(subject, maxima)),
-        (Kind::Limit, None) => Change::RemoveUserLimit(String::from_utf8_lossy(subject).into_owned()),
+pub(crate) fn change(kind: Kind, subject: &Bytes, maxima: Maxima) -> pb::Change {
+    let change = match kind {
+        Kind::Quota => Change::SetQuota(quota(subject, maxima)),
+        Kind::Limit => Change::SetUserLimit(limit(subject, maxima)),
     };
     pb::Change { change: Some(change) }
 }
@@ -61,20 +44,4 @@ pub fn limit_edit(rule: pb::UserLimit) -> Edit {
 
 fn edit(kind: Kind, subject: Bytes, maxima: [Maximum; 3], values: [Option<u64>; 3]) -> Edit {
     crate::edit(kind, subject, maxima.into_iter().zip(values))
-}
-
-/// Converts the response of a server without the Tenants service.
-pub fn rules(response: pb::GetResponse) -> Vec<Rule> {
-    let rule =
-        |Edit { kind, subject, set, .. }, usage: Maxima| Rule { kind, subject, maxima: set, usage: usage.by_name() };
-    let quotas = response.quotas.into_iter().map(|pb::QuotaStatus { quota, keys, bytes, history_bytes }| {
-        rule(quota_edit(quota.unwrap_or_default()), QUOTA.into_iter().zip([keys, bytes, history_bytes]).collect())
-    });
-    quotas.chain(response.user_limits.into_iter().map(|limit| rule(limit_edit(limit), Maxima::default()))).collect()
-}
-
-/// Returns the request for a server without the Tenants service, unless it lacks a maximum.
-pub fn update_request(current: pb::GetResponse, edits: &[Edit]) -> Option<pb::UpdateRequest> {
-    let current: Vec<_> = rules(current).into_iter().map(crate::replacement).collect();
-    Some(pb::UpdateRequest { changes: changes(&Policy::default().updated(&[], &current), edits)? })
 }
