@@ -73,6 +73,9 @@ fn compile(paths: &Paths, dir: &Path) -> Result<(), Failure> {
         let copy = dir.join(binary.file_name().unwrap_or_default());
         std::fs::copy(&binary, copy).map_err(Failure::io(format!("copying {}", binary.display())))?;
     }
-    std::fs::rename(source.join("charts"), dir.join("charts")).map_err(Failure::io("moving the charts"))?;
+    // A chart may link to files outside `charts/`.
+    let mut copy = run::command(paths, "cp", &["--recursive", "--dereference"]);
+    copy.arg(source.join("charts")).arg(dir);
+    run::run(copy)?;
     files::remove_dir(&source)
 }

@@ -17,10 +17,11 @@ const SYSTEM: &str = "quorate-system";
 const CLUSTER: &str = "etcdclusters/sample";
 const SCHEDULE: &str = "etcdbackupschedules/nightly";
 
-/// Runs `helm install` or `helm upgrade` for the operator, with the chart's default values.
+/// Runs `helm install` or `helm upgrade` for the operator, with no value but the registry.
 async fn helm_with_defaults(env: &HelmEnv, command: &str, charts: &Path) {
     let chart = charts.join("quorate-operator").display().to_string();
-    env.helm(&[command, "quorate-operator", &chart, "--namespace", SYSTEM, "--wait", "--timeout=3m"]).await;
+    let registry = "--set=registry.mirror=ghcr.io";
+    env.helm(&[command, "quorate-operator", &chart, "--namespace", SYSTEM, registry, "--wait", "--timeout=3m"]).await;
 }
 
 /// Starts Kubernetes with the images of the previous release too.
