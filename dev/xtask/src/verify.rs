@@ -67,10 +67,7 @@ pub fn fix(paths: &Paths) -> Result<(), Failure> {
     version::write_copies(paths)?;
     clippy(paths, &["--fix", "--allow-dirty", "--allow-staged"])?;
     let operator = ["run", "--bin", "quorate-operator", "--"];
-    // With a link instead of a copy, a checkout without symbolic links would install no CRDs.
-    for dir in ["crds", "charts/quorate-operator/files/crds"] {
-        run::run(cargo(paths, &[&operator[..], &["crds", "--dir", dir]].concat()))?;
-    }
+    run::run(cargo(paths, &[&operator[..], &["crds", "--dir", "crds"]].concat()))?;
     for (command, file) in
         [("reference", "docs/operator/reference.md"), ("values-schema", "charts/etcd-cluster/values.schema.json")]
     {
