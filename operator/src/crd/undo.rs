@@ -137,7 +137,7 @@ mod tests {
     use crate::crd::v1alpha1;
 
     #[test]
-    fn undo_of_release_cec0e9d6_decodes_and_keeps_leased_keys() {
+    fn stored_undo_without_live_leases_keeps_leased_keys() {
         let spec = json!({"clusterName": "a", "undo": {"prefix": "app/", "origin": {"backupName": "b"}}});
         let differences = json!(Differences { leased: None, ..Differences::default() });
         let object = json!({"metadata": {"name": "r"}, "spec": spec, "status": {"undo": differences}});

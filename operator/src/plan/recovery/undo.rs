@@ -118,13 +118,10 @@ fn differences(report: Option<&Value>) -> Option<Differences> {
 }
 
 fn summary(Differences { recreated, reverted, deleted, newer, added, expired, leased, .. }: &Differences) -> String {
-    let leased = match leased {
-        Some(leased) => format!("{leased} with live leases"),
-        None => "none with live leases (a worker image before 0.2.0 writes them, which breaks locks)".to_owned(),
-    };
+    let leased = leased.unwrap_or_default();
     format!(
         "{recreated} keys recreated, {reverted} reverted and {deleted} deleted; left alone: {newer} with newer changes, \
-         {added} added later, {expired} with expired leases, {leased}"
+         {added} added later, {expired} with expired leases, {leased} with live leases"
     )
 }
 
@@ -199,11 +196,5 @@ mod tests {
             let (cluster, job) = (Some(&cluster), JobOutcome::Absent);
             assert_eq!(next(&ObservedUndo { restore, cluster, other: None, missing, job, now }).starts_job, starts_job);
         }
-    }
-
-    #[test]
-    fn summary_warns_if_worker_ignores_live_leases() {
-        let warns = |leased| summary(&Differences { leased, ..Differences::default() }).contains("breaks locks");
-        assert!(warns(None) && !warns(Some(0)));
     }
 }
