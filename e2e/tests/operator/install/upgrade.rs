@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use crate::install::chart::HelmEnv;
 use crate::install::platforms::{NAMESPACE, back_up};
-use crate::isolation;
 use crate::support::namespace::{Namespace, is_current, items};
 use crate::support::writer::Writer;
+use crate::{isolation, tls};
 
 const SYSTEM: &str = "quorate-system";
 const CLUSTER: &str = "etcdclusters/sample";
@@ -74,7 +74,9 @@ async fn helm_upgrade_rolls_members_under_writes_and_keeps_backups() {
     // The clients keep the certificate that they have loaded before the upgrade.
     let dial = operator_env::dial(&env.kubernetes, NAMESPACE, "sample").await.unwrap();
     let writer = Writer::start_in(&env.kubernetes, dial.clone());
+    let client = namespace.get("secrets/sample-client-tls").await;
     upgrade_with_defaults(&env, &before).await;
+    tls::assert_only_client_port_admits(namespace, &client).await;
     writer.check_history_at(dial).await;
     backups_work(namespace, &backup).await;
     isolation::unreadable_resources_name_their_fields(unreadable).await;
