@@ -19,13 +19,12 @@ const RETIRED: [(&str, &str); 10] = [
 
 /// Names and messages that can't change, because they are released or belong to another project. Lines that contain one
 /// aren't checked.
-const FIXED: [&str; 15] = [
+const FIXED: [&str; 14] = [
     ".answers()",
     "Answer::",
     "BeatAnswer",
     "ScmRights",
     "SnapshotAnswer",
-    "a part of the data folder is gone",
     "alias = \"folder\"",
     "as data_folder",
     "folder = %",

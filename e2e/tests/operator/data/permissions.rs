@@ -91,10 +91,10 @@ fn corrupt_wal(dir: &Path) {
 pub async fn oom_kill_is_reported_as_such(kubernetes: &Kubernetes) {
     let namespace = Namespace::empty(kubernetes, "memory").await;
     namespace
-        .add("EtcdCluster", "sample", single_member_spec(json!({"resources": {"limits": {"memory": "12Mi"}}})))
+        .add("EtcdCluster", "sample", single_member_spec(json!({"resources": {"limits": {"memory": "8Mi"}}})))
         .await;
     let names_the_limit = |cluster: &Value| {
-        text(&cluster["status"]["message"]).contains("OOMKilled: container etcd ran out of memory at its limit of 12Mi")
+        text(&cluster["status"]["message"]).contains("OOMKilled: container etcd ran out of memory at its limit of 8Mi")
     };
     namespace.until("a message about the memory", CLUSTER, names_the_limit).await;
     namespace.warning("sample", |event| event["reason"] == "OOMKilled").await;
