@@ -312,7 +312,7 @@ fn unscheduled_reason(pod: &Pod) -> Option<String> {
     let remedy = if pv_affinity_conflict_since(pod).is_some() {
         "; its PV is on a node where the pod can't be scheduled: allow scheduling there (`kubectl uncordon`, \
          spec.podTemplate)"
-    } else if waits_for_own_node(pod, unscheduled) {
+    } else if waits_for_own_node(pod) {
         "; it waits for a node with room and without another member: uncordon or add a node, or set \
          spec.podTemplate.antiAffinity to Disabled"
     } else {
@@ -322,7 +322,8 @@ fn unscheduled_reason(pod: &Pod) -> Option<String> {
 }
 
 /// Returns whether the operator's topology spread constraint keeps the pod off some nodes.
-fn waits_for_own_node(pod: &Pod, unscheduled: &PodCondition) -> bool {
+pub fn waits_for_own_node(pod: &Pod) -> bool {
+    let Some(unscheduled) = condition(pod, "PodScheduled").filter(|one| one.status == "False") else { return false };
     let rules = pod.spec.iter().flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
     let mut expressions = rules.filter_map(|rule| rule.label_selector.as_ref()?.match_expressions.as_ref()).flatten();
     expressions.any(|one| one.key == label::MEMBER)

@@ -167,4 +167,23 @@ mod tests {
         world.cluster.status = Some(status);
         assert!(report(&world).1.is_empty());
     }
+
+    #[test]
+    fn corrupt_members_that_serve_are_replaced_one_at_a_time() {
+        for (replicas, corrupt) in [(3, 2), (3, 3), (1, 1)] {
+            let mut sim = Sim::converged(replicas);
+            for pod in sim.pods.values_mut().take(corrupt) {
+                let last = json!({"terminated": {"exitCode": 1, "message": exit::Reason::Other.before(STOPPED)}});
+                pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap()[0].last_state = from_json(last);
+            }
+            sim.scale(3);
+            for _ in 0..100 {
+                sim.reconcile(Fault::None);
+                sim.tick();
+                assert!(sim.view().voters().count() >= 2.min(replicas as usize));
+            }
+            assert_eq!((sim.view().ready_voters().len(), sim.pvcs.len()), (3, 3 + corrupt));
+            assert!(is_intact(sim.cluster.status.as_ref().unwrap()));
+        }
+    }
 }

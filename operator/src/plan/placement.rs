@@ -2,7 +2,8 @@
 //!
 //! A new cluster only prefers distinct nodes, so that it also starts on a small Kubernetes cluster. Once each member has
 //! had a node to itself, a pod waits for a free node instead of sharing one. That rule is a topology spread constraint.
-//! A required anti-affinity would also repel later pods, so that no edit could relax it before a rolling restart.
+//! A required anti-affinity would also repel later pods, so that no edit could relax it before a rolling restart. The
+//! rule never keeps down a member that the quorum needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +12,15 @@ use k8s_openapi::api::core::v1::{Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement, Time};
 use kube::ResourceExt;
 
-use super::membership::pods;
+use super::membership::{pods, quorum_rules, replace};
+use super::recovery::quorum_loss;
+use super::step::{Decision, Summary};
 use super::storage::replacement;
+use crate::crd::condition::Reason;
 use crate::crd::label;
 use crate::crd::pod::AntiAffinity;
 use crate::crd::repair::Auto;
-use crate::crd::status::PlacementStatus;
+use crate::crd::status::{Phase, PlacementStatus};
 use crate::desired::pod::HOST_LABEL;
 use crate::observe::{ClusterView, Member, MemberEntry, World, pod};
 use crate::quorum_size::quorum_size;
@@ -138,22 +142,27 @@ fn has_move_failed(world: &World) -> bool {
 /// Keeps a new pod off the nodes that have enough members. The pod's hash doesn't change.
 pub fn constrain(world: &World, member: &Member, pod: &mut Pod) {
     let replicas = world.cluster.spec.replicas;
-    let per_node = if !is_managed(world) || is_leaving(world, member) || max_per_node(world) == 0 {
-        return;
-    } else if recorded(world).distinct_nodes.is_some_and(|nodes| nodes >= replicas) {
-        1
-    } else if pods::may_start_empty(member) && is_moving(world) {
-        max_per_node(world)
-    } else {
-        return;
-    };
-    let leaving: Vec<String> = world.members.iter().filter(|one| is_leaving(world, one)).map(Member::name).collect();
+    let has_data = !pods::may_start_empty(member);
+    let is_needed_for_quorum = has_data && !quorum_rules::has_quorum(world);
+    let per_node =
+        if !is_managed(world) || is_leaving(world, member) || is_needed_for_quorum || max_per_node(world) == 0 {
+            return;
+        } else if recorded(world).distinct_nodes.is_some_and(|nodes| nodes >= replicas) {
+            1
+        } else if !has_data && is_moving(world) {
+            max_per_node(world)
+        } else {
+            return;
+        };
+    // A pending new member may have taken this member's node while its pod was away, and its PV may be there.
+    let is_ignored = |other: &&Member| is_leaving(world, other) || has_data && pods::may_start_empty(other);
+    let ignored: Vec<String> = world.members.iter().filter(is_ignored).map(Member::name).collect();
     let requirement = |operator: &str, values| LabelSelectorRequirement {
         key: label::MEMBER.to_owned(),
         operator: operator.to_owned(),
         values,
     };
-    let stays = (!leaving.is_empty()).then(|| requirement("NotIn", Some(leaving)));
+    let stays = (!ignored.is_empty()).then(|| requirement("NotIn", Some(ignored)));
     let constraint = TopologySpreadConstraint {
         topology_key: HOST_LABEL.to_owned(),
         when_unsatisfiable: DO_NOT_SCHEDULE.to_owned(),
@@ -167,6 +176,18 @@ pub fn constrain(world: &World, member: &Member, pod: &mut Pod) {
         ..TopologySpreadConstraint::default()
     };
     pod.spec.get_or_insert_default().topology_spread_constraints.get_or_insert_default().push(constraint);
+}
+
+/// After quorum loss, recreates the pod of a member that has data and waits for a node of its own. Its next pod may
+/// share one.
+pub fn release_waiting_member(world: &World) -> Option<Decision> {
+    let mut waiting =
+        world.members.iter().filter(|member| !pods::may_start_empty(member)).filter_map(|one| one.pod.as_ref());
+    let found = waiting.find(|found| !pod::is_terminating(found) && pod::waits_for_own_node(found))?;
+    let message = format!("the quorum is lost, so {} may share a node with another member", found.name_any());
+    let summary = Summary::new(Phase::Unavailable, Reason::QuorumLost, message);
+    (is_managed(world) && quorum_loss::is_outage_sustained(world))
+        .then(|| summary.with_step(replace::delete_pod(found)))
 }
 
 /// Computes `status.placement`.
@@ -187,7 +208,6 @@ pub fn status(world: &World) -> Option<PlacementStatus> {
 mod tests {
     use super::*;
     use crate::crd::condition;
-    use crate::crd::status::Phase;
     use crate::plan::fixture::{Fault, Sim};
 
     /// Returns a converged cluster on this many nodes.
@@ -307,6 +327,41 @@ mod tests {
         sim.nodes.insert(node, true);
         sim.converge();
         assert_eq!((spread(&sim), sim.pvcs.len()), (vec![1, 1, 1], 4));
+    }
+
+    #[test]
+    fn voter_returns_to_its_node_although_a_pending_learner_has_taken_it() {
+        for replicas in [3, 5] {
+            let mut sim = on_nodes(replicas, replicas as usize);
+            let drained = sim.name_of(sim.follower());
+            sim.nodes.insert(pod::node(&sim.pods[&drained]).unwrap().to_owned(), false);
+            sim.delete_pod(&drained);
+            run(&mut sim, 600);
+            let (restarted, learner) = (sim.name_of(sim.follower()), sim.world().members.pop().unwrap().name());
+            let node = sim.pods.remove(&restarted).unwrap().spec.unwrap().node_name;
+            sim.pods.get_mut(&learner).unwrap().spec.as_mut().unwrap().node_name.clone_from(&node);
+            sim.tick();
+            assert_eq!(pod::node(&sim.pods[&restarted]), node.as_deref());
+        }
+    }
+
+    #[test]
+    fn member_with_data_stops_waiting_for_its_own_node_once_the_quorum_is_lost() {
+        let mut sim = on_nodes(3, 3);
+        let drained = sim.name_of(sim.follower());
+        sim.nodes.insert(pod::node(&sim.pods[&drained]).unwrap().to_owned(), false);
+        // Its PV can be attached to any node.
+        sim.pvcs
+            .get_mut(&format!("data-{drained}"))
+            .unwrap()
+            .annotations_mut()
+            .retain(|key, _| !key.ends_with("-node"));
+        sim.delete_pod(&drained);
+        run(&mut sim, 600);
+        assert_eq!(spread(&sim), [1, 1]);
+        sim.fail_node(sim.leader);
+        run(&mut sim, 100);
+        assert_eq!(sim.view().ready_voters().len(), 2);
     }
 
     #[test]

@@ -167,7 +167,9 @@ fn without_view(world: &World, failure: &ProbeFailure) -> Decision {
             .or_else(|| volume::expand_before_bootstrap(world))
             .unwrap_or_else(|| scale_up::await_first_member(world, &why));
     }
-    if let Some(decision) = quorum_loss::next(world, &failure.statuses) {
+    if let Some(decision) =
+        placement::release_waiting_member(world).or_else(|| quorum_loss::next(world, &failure.statuses))
+    {
         return decision;
     }
     if quorum_rules::is_operator_partitioned(world) {

@@ -98,8 +98,17 @@ pub fn data_loss_reason(world: &World, view: &ClusterView, member: &Member, entr
     }
 }
 
+/// Returns whether the cluster can spare a member that serves: it has all its voters, at least three, and all serve. So
+/// the successor of one corrupt member joins before the next one leaves.
+fn is_complete(world: &World, view: &ClusterView) -> bool {
+    view.voters().all(|entry| view.is_ready(entry.id) && !world.is_marked_for_removal(entry))
+        && view.voters().count() >= 3
+        && world.local_voters(view).count() >= world.desired_replicas()
+}
+
 fn diagnose(world: &World, view: &ClusterView, member: &Member, entry: &MemberEntry) -> Option<MemberFailure> {
-    if let Some(evidence) = member.pod.as_ref().and_then(corruption_while_running) {
+    let is_dispensable = !view.is_ready(entry.id) || is_complete(world, view);
+    if let Some(evidence) = member.pod.as_ref().and_then(corruption_while_running).filter(|_| is_dispensable) {
         return Some(MemberFailure::DataLost(evidence));
     }
     if view.is_ready(entry.id) {
