@@ -80,7 +80,7 @@ async fn fill_database(prometheus: &Prometheus<'_>, kubernetes: &Kubernetes) {
     }
     until_firing(prometheus, namespace, &["QuorateDatabaseNearlyFull", "QuorateDatabaseFull"]).await;
 
-    namespace.patch_spec(CLUSTER, json!({"resources": {"limits": {"memory": "12Mi"}}})).await;
+    namespace.patch_spec(CLUSTER, json!({"resources": {"limits": {"memory": "8Mi"}}})).await;
     let alerts = ["QuorateMemberOutOfMemory", "QuorateClusterUnavailable", "QuorateMembersMissing"];
     until_firing(prometheus, namespace, &[&alerts[..], &["QuorateClusterNotReady"]].concat()).await;
     namespace.delete(CLUSTER).await;
