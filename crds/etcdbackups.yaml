@@ -64,7 +64,7 @@ spec:
                 type: string
               deadlineSeconds:
                 default: 3600
-                description: Timeout for the backup including retries, in seconds.
+                description: Timeout for the backup including retries, in seconds. Five minutes are added for each GiB of the database.
                 format: int64
                 maximum: 604800.0
                 minimum: 10.0
@@ -80,6 +80,12 @@ spec:
                 description: Client-side encryption, applied before the backup leaves the pod.
                 nullable: true
                 properties:
+                  allowPlaintext:
+                    description: |-
+                      Writes unencrypted backups and changes to a store that has encrypted ones. Without it, such a store needs
+                      `recipients`. It has no effect on a restore.
+                    nullable: true
+                    type: boolean
                   identitySecret:
                     description: |-
                       Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
@@ -99,7 +105,9 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
-                  rule: self.recipients.size() > 0 || has(self.identitySecret)
+                  rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
+                - message: 'encryption: give either recipients or allowPlaintext'
+                  rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
               retries:
                 default: 5
                 description: Number of retries after a failed attempt.

@@ -93,7 +93,9 @@ spec:
                 properties:
                   enabled:
                     default: false
-                    description: Whether clients must authenticate, by the common name (CN) of their certificate or by user name and password.
+                    description: |-
+                      Whether clients must authenticate, by the common name (CN) of their certificate or by user name and password.
+                      Authentication stays on as long as the certificate of an EtcdUser would otherwise give full access.
                     type: boolean
                   roles:
                     description: Roles, each with its permissions.
@@ -220,8 +222,9 @@ spec:
                   rule: '!has(self.users) || self.users.all(user, !has(user.roles) || user.roles.all(role, role == ''root'' || (has(self.roles) && self.roles.exists(declared, declared.name == role))))'
               bootstrap:
                 description: |-
-                  Starts the cluster from existing data, or spans it across several Kubernetes clusters. Once the cluster has
-                  formed, it can be removed or replaced by `auto`, except for `spanning`.
+                  Starts the cluster from existing data, or spans it across several Kubernetes clusters. Without it, the cluster
+                  starts from the retained PVCs of a deleted EtcdCluster of the same name, or empty if there are none. Once the
+                  cluster has formed, it can be removed or replaced by `auto`, except for `spanning`.
                 nullable: true
                 properties:
                   auto:
@@ -242,6 +245,12 @@ spec:
                         description: Key that decrypts the backups in `store`.
                         nullable: true
                         properties:
+                          allowPlaintext:
+                            description: |-
+                              Writes unencrypted backups and changes to a store that has encrypted ones. Without it, such a store needs
+                              `recipients`. It has no effect on a restore.
+                            nullable: true
+                            type: boolean
                           identitySecret:
                             description: |-
                               Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
@@ -261,7 +270,9 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
-                          rule: self.recipients.size() > 0 || has(self.identitySecret)
+                          rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
+                        - message: 'encryption: give either recipients or allowPlaintext'
+                          rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
                       store:
                         description: The store of the cluster's EtcdBackupSchedule. The cluster waits while it can't be read.
                         properties:
@@ -868,6 +879,12 @@ spec:
                         description: Key that decrypts the backups in `store`.
                         nullable: true
                         properties:
+                          allowPlaintext:
+                            description: |-
+                              Writes unencrypted backups and changes to a store that has encrypted ones. Without it, such a store needs
+                              `recipients`. It has no effect on a restore.
+                            nullable: true
+                            type: boolean
                           identitySecret:
                             description: |-
                               Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
@@ -887,7 +904,9 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
-                          rule: self.recipients.size() > 0 || has(self.identitySecret)
+                          rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
+                        - message: 'encryption: give either recipients or allowPlaintext'
+                          rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
                       select:
                         description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
                         nullable: true
@@ -1439,7 +1458,9 @@ spec:
                 description: Settings of the etcd server in each member.
                 properties:
                   autoCompaction:
-                    description: Automatic compaction of old revisions. Off by default.
+                    description: |-
+                      Limits the history by age or by revisions. By default, and whenever less fits, the members keep as much as the
+                      quota and their volumes hold.
                     nullable: true
                     properties:
                       mode:
@@ -1452,7 +1473,7 @@ spec:
                       retention:
                         description: |-
                           Amount of history to keep: for `Periodic` a duration such as `5m` or `1h`, or a number of hours; for `Revision`
-                          a number of revisions.
+                          a number of revisions. `0` keeps all history, until the quota stops writes.
                         maxLength: 16
                         pattern: ^([0-9]+|([0-9]+(ms|s|m|h))+)$
                         type: string
@@ -1570,9 +1591,9 @@ spec:
                     type: integer
                   quotaBackendBytes:
                     description: |-
-                      Backend quota in bytes. A larger database raises the NOSPACE alarm, which rejects writes. Defaults to half of
-                      `storage.size`, capped at etcd's default of 2 GiB, so increasing a `storage.size` below 4 GiB restarts the
-                      members. With `storage.maxSize`, the default grows with the data.
+                      Backend quota in bytes. Live data that fills it raises the NOSPACE alarm, which rejects writes. Defaults to half
+                      of `storage.size`, capped at etcd's default of 2 GiB, so increasing a `storage.size` below 4 GiB restarts the
+                      members. With `storage.maxSize`, the default grows with the live data.
                     format: int64
                     maximum: 107374182400.0
                     minimum: 16777216.0
@@ -1660,7 +1681,7 @@ spec:
                 type: object
               maintenance:
                 default:
-                  auto: Defragment
+                  auto: All
                   updates: Automatic
                 description: Automatic maintenance and maintenance windows.
                 properties:
@@ -1671,7 +1692,7 @@ spec:
                     nullable: true
                     type: string
                   auto:
-                    default: Defragment
+                    default: All
                     description: What the operator does when a database is fragmented or reaches its quota.
                     enum:
                     - Disabled
@@ -1725,7 +1746,9 @@ spec:
                 description: Prometheus scraping of the members.
                 properties:
                   podMonitor:
-                    description: PodMonitor for the Prometheus operator. It is created only if that operator is installed.
+                    description: |-
+                      Settings of the PodMonitor. Every cluster gets one if the Prometheus operator is installed. If the chart's
+                      `metrics.podMonitor.enabled` is false, only clusters with this field do.
                     nullable: true
                     properties:
                       interval:
@@ -1736,8 +1759,8 @@ spec:
                         type: string
                       job:
                         description: |-
-                          Value of the `job` label. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only
-                          jobs whose names contain `etcd`.
+                          Value of the `job` label. Defaults to `etcd/NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find
+                          only jobs whose names contain `etcd`.
                         maxLength: 255
                         minLength: 1
                         nullable: true
@@ -1745,7 +1768,9 @@ spec:
                       labels:
                         additionalProperties:
                           type: string
-                        description: Labels of the PodMonitor, to match Prometheus's `podMonitorSelector`.
+                        description: |-
+                          Labels of the PodMonitor, to match Prometheus's `podMonitorSelector`. Defaults to those of the operator's own
+                          PodMonitor.
                         type: object
                     type: object
                 type: object
@@ -2161,8 +2186,8 @@ spec:
                   antiAffinity:
                     default: Preferred
                     description: |-
-                      Whether two members may run on the same node: `Preferred` avoids it if possible, `Required` forbids it,
-                      `Disabled` leaves it to the scheduler.
+                      Whether two members may run on the same node: `Preferred` allows it until each member has had its own node,
+                      `Required` forbids it, `Disabled` leaves it to the scheduler.
                     enum:
                     - Preferred
                     - Required
@@ -4765,7 +4790,8 @@ spec:
                     default: All
                     description: |-
                       Which failed members are replaced. `DataLoss`: members whose data is lost or corrupt. `All`: also members
-                      unreachable for `memberUnreachableAfterSeconds`. `Disabled`: none.
+                      unreachable for `memberUnreachableAfterSeconds`, and members on a node that the quorum depends on. `Disabled`:
+                      none.
                     enum:
                     - Disabled
                     - DataLoss
@@ -4773,7 +4799,7 @@ spec:
                     type: string
                   learnerTimeoutSeconds:
                     default: 600
-                    description: Seconds that a learner has to catch up before it is replaced, plus one second per 10 MiB of database.
+                    description: Seconds that a running learner has to catch up before it is replaced, plus one second per 10 MiB of database.
                     format: int64
                     maximum: 86400.0
                     minimum: 30.0
@@ -5413,6 +5439,63 @@ spec:
                 required:
                 - phase
                 type: object
+              lastCorruption:
+                description: The last member that had corrupt or incomplete data.
+                nullable: true
+                properties:
+                  member:
+                    description: Name of the member.
+                    type: string
+                  message:
+                    description: What happened.
+                    type: string
+                  time:
+                    description: Time at which it happened, or at which the operator noticed it.
+                    format: date-time
+                    type: string
+                required:
+                - member
+                - message
+                - time
+                type: object
+              lastOomKill:
+                description: The last member that was killed for lack of memory.
+                nullable: true
+                properties:
+                  member:
+                    description: Name of the member.
+                    type: string
+                  message:
+                    description: What happened.
+                    type: string
+                  time:
+                    description: Time at which it happened, or at which the operator noticed it.
+                    format: date-time
+                    type: string
+                required:
+                - member
+                - message
+                - time
+                type: object
+              lastReplacement:
+                description: The last member that was replaced.
+                nullable: true
+                properties:
+                  member:
+                    description: Name of the member.
+                    type: string
+                  message:
+                    description: What happened.
+                    type: string
+                  time:
+                    description: Time at which it happened, or at which the operator noticed it.
+                    format: date-time
+                    type: string
+                required:
+                - member
+                - message
+                - time
+                type: object
               leader:
                 description: Name of the leader.
                 nullable: true
@@ -5554,6 +5637,23 @@ spec:
                 - Invalid
                 nullable: true
                 type: string
+              placement:
+                description: How the members are spread over nodes.
+                nullable: true
+                properties:
+                  distinctNodes:
+                    description: |-
+                      Number of members when each last had a node to itself. Up to this many `replicas`, a member waits for a free
+                      node instead of sharing one.
+                    format: int32
+                    nullable: true
+                    type: integer
+                  moveFailed:
+                    description: Time at which a member last couldn't be moved to another node. The next attempt follows an hour later.
+                    format: date-time
+                    nullable: true
+                    type: string
+                type: object
               policy:
                 description: Rules that the operator manages. It removes them when they are removed from `spec.policy`.
                 nullable: true

@@ -85,6 +85,12 @@ spec:
                     description: Key that decrypts the backups in `store`.
                     nullable: true
                     properties:
+                      allowPlaintext:
+                        description: |-
+                          Writes unencrypted backups and changes to a store that has encrypted ones. Without it, such a store needs
+                          `recipients`. It has no effect on a restore.
+                        nullable: true
+                        type: boolean
                       identitySecret:
                         description: |-
                           Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
@@ -104,7 +110,9 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
-                      rule: self.recipients.size() > 0 || has(self.identitySecret)
+                      rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
+                    - message: 'encryption: give either recipients or allowPlaintext'
+                      rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
                   select:
                     description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
                     nullable: true
@@ -546,6 +554,12 @@ spec:
                         description: Key that decrypts the backups in `store`.
                         nullable: true
                         properties:
+                          allowPlaintext:
+                            description: |-
+                              Writes unencrypted backups and changes to a store that has encrypted ones. Without it, such a store needs
+                              `recipients`. It has no effect on a restore.
+                            nullable: true
+                            type: boolean
                           identitySecret:
                             description: |-
                               Secret with `identity`, a private key (`AGE-SECRET-KEY-…`). It is needed to restore encrypted backups. With it,
@@ -565,7 +579,9 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - message: 'encryption: give recipients to encrypt, or identitySecret to decrypt'
-                          rule: self.recipients.size() > 0 || has(self.identitySecret)
+                          rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
+                        - message: 'encryption: give either recipients or allowPlaintext'
+                          rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
                       select:
                         description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
                         nullable: true
@@ -576,6 +592,10 @@ spec:
                             minLength: 1
                             nullable: true
                             type: string
+                          latest:
+                            description: Restores the latest state in the store, including all recorded changes.
+                            nullable: true
+                            type: boolean
                           revision:
                             description: Last revision to restore. A revision between two backups requires continuous backup to have been running.
                             format: int64
@@ -590,8 +610,8 @@ spec:
                             type: string
                         type: object
                         x-kubernetes-validations:
-                        - message: 'select: give either revision or time'
-                          rule: '[has(self.revision), has(self.time)].filter(given, given).size() <= 1'
+                        - message: 'select: give either revision or time, or latest'
+                          rule: '[has(self.revision), has(self.time), has(self.latest) && self.latest].filter(given, given).size() <= 1'
                         - message: 'select.time: give a time that has passed, or leave it out for the newest backup'
                           rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
                       snapshot:
@@ -756,7 +776,9 @@ spec:
                       worker:
                         default:
                           resources: {}
-                        description: Settings of the container that downloads the data.
+                        description: |-
+                          Settings of the container that downloads the data. With `backupName`, the service account, labels, annotations,
+                          variables and pull Secrets default to those of the EtcdBackup.
                         properties:
                           annotations:
                             additionalProperties:
@@ -983,6 +1005,8 @@ spec:
                 x-kubernetes-validations:
                 - message: 'undo.origin.snapshot: create another cluster from the snapshot file, and take a backup of that'
                   rule: '!has(self.origin.snapshot)'
+                - message: 'undo.origin.select.latest: the latest state contains the mistake; give the last good time or revision'
+                  rule: '!has(self.origin.select) || !has(self.origin.select.latest) || !self.origin.select.latest'
                 - message: undo.until needs the last good time or revision in undo.origin.select
                   rule: '!has(self.until) || (has(self.origin.select) && (has(self.origin.select.time) || has(self.origin.select.revision)))'
                 - message: 'undo: give either until or deleteAdded; until deletes the keys that the mistake created'
@@ -1134,9 +1158,7 @@ spec:
                     format: int64
                     type: integer
                   leased:
-                    description: |-
-                      Number of keys that are left alone because of a live lease. Absent if the worker image is older than 0.2.0, and
-                      writes such keys.
+                    description: Number of keys that are left alone because of a live lease.
                     format: int64
                     nullable: true
                     type: integer
