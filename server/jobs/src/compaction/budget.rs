@@ -54,6 +54,8 @@ pub enum Decision {
     /// Live data fills the quota, so a compaction wouldn't help.
     Full,
     AwaitWatchers,
+    /// The next step would discard far more than necessary, so it waits until writes need the space.
+    Postpone,
     /// Compacts at this revision.
     Compact(i64),
     /// The same, although a watcher may need that history.
@@ -89,10 +91,16 @@ pub fn decide(limits: Limits, sizes: &Reclaimable, demand: Demand, watched: Opti
     let for_writes = history.saturating_sub(share(WAIT_PERCENT - MIN_FREED_PERCENT));
     let decision = if demand.is_overdue && harmless < for_writes {
         sizes.revision_that_frees(for_writes).map(Decision::OverruleWatchers)
-    } else if harmless > share(MIN_FREED_PERCENT) {
+    } else if harmless <= share(MIN_FREED_PERCENT) {
+        None
+    } else if history >= share(WAIT_PERCENT) {
         sizes.revision_that_frees(harmless).map(Decision::Compact)
     } else {
-        None
+        // Round down, because one revision can free most of the history. After a deletion of many keys by mistake, that
+        // history is what brings them back.
+        let last = sizes.freed.iter().take_while(|(_, bytes)| *bytes <= harmless).last();
+        let useful = last.filter(|(_, bytes)| *bytes > share(MIN_FREED_PERCENT));
+        Some(useful.map_or(Decision::Postpone, |(revision, _)| Decision::Compact(*revision)))
     };
     decision.unwrap_or(Decision::AwaitWatchers)
 }
@@ -167,6 +175,14 @@ mod tests {
         assert_eq!([8, 7].map(|at| decide(QUOTA, &sizes, Demand::default(), Some(at))), [Compact(7), AwaitWatchers]);
     }
 
+    #[test]
+    fn history_before_large_deletion_is_kept_until_writes_need_its_space() {
+        let with = |freed| decide(QUOTA, &Reclaimable { live_bytes: 0, freed }, Demand::default(), None);
+        assert_eq!(with(vec![(3, 50), (7, 820)]), Compact(3));
+        assert_eq!(with(vec![(7, 820)]), Postpone);
+        assert_eq!(with(vec![(7, 820), (9, 900)]), Compact(7));
+    }
+
     proptest! {
         #[test]
         fn overdue_write_fits_after_one_decision_unless_live_data_fills_the_quota(
@@ -180,7 +196,7 @@ mod tests {
             let decision = decide(limits, &sizes(live, history), Demand { bytes, ..OVERDUE }, watched);
             let in_use = live + history - match decision {
                 Full => return Ok(()),
-                Keep | AwaitWatchers => 0,
+                Keep | AwaitWatchers | Postpone => 0,
                 Compact(revision) | OverruleWatchers(revision) => revision as u64,
             };
             prop_assert!(in_use + bytes < QUOTA.quota_bytes && in_use <= limits.thresholds(live).wait_bytes);

@@ -41,6 +41,7 @@ pub async fn compact_for_space(raft: Handle, store: Store, gate: Arc<CompactionG
         disk_checked: None,
         live_bytes: 0,
         settled: None,
+        is_postponed: false,
         watched: HashMap::new(),
     };
     loop {
@@ -84,6 +85,8 @@ struct Job {
     live_bytes: u64,
     /// The revision and the size in use at which the last measurement found nothing to do.
     settled: Option<(i64, u64)>,
+    /// Whether the last decision was [`Decision::Postpone`]. The next measurement then waits for more history.
+    is_postponed: bool,
     /// The oldest revision that each other member has reported for its watchers, and when.
     watched: HashMap<u64, (i64, Instant)>,
 }
@@ -124,8 +127,9 @@ impl Job {
         if let Decision::Compact(_) = decision {
             decision = budget::decide(self.limits, sizes, demand, self.oldest_watched().await);
         }
+        self.is_postponed = decision == Decision::Postpone;
         let revision = match decision {
-            Decision::Keep => return Outcome::Idle,
+            Decision::Keep | Decision::Postpone => return Outcome::Idle,
             Decision::Full => return Outcome::Futile,
             Decision::AwaitWatchers => return Outcome::AwaitsWatchers,
             Decision::Compact(revision) | Decision::OverruleWatchers(revision) => revision,
@@ -169,7 +173,10 @@ impl Job {
     }
 
     fn publish_thresholds(&self) -> Thresholds {
-        let thresholds = self.limits.thresholds(self.live_bytes);
+        let mut thresholds = self.limits.thresholds(self.live_bytes);
+        if self.is_postponed {
+            thresholds.compact_bytes = thresholds.wait_bytes;
+        }
         self.gate.set_thresholds(thresholds);
         thresholds
     }
