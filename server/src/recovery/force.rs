@@ -98,7 +98,8 @@ impl<H: Host> Recovery<'_, H> {
 
     /// Rejects `--force-new-cluster` if the other members still have a quorum. The flag would take down their working
     /// cluster: this member would tell them that they were removed, and they would exit. Peers that have already
-    /// removed this member don't contact it, so they don't count.
+    /// removed this member don't contact it, so they don't count, unless one did that by force: the flag is then left
+    /// over in settings that both members share.
     pub(super) async fn ensure_quorum_is_lost(
         &self,
         members: &[consensus::Member],
@@ -108,6 +109,14 @@ impl<H: Host> Recovery<'_, H> {
         let own = members.iter().find(|member| member.id == identity.member_id);
         if !self.serves_peer_urls(own.map_or(&[], |own| &own.peer_urls)).await {
             return Ok(());
+        }
+        let all_urls: Vec<String> = members.iter().flat_map(|member| member.peer_urls.clone()).collect();
+        if self.forced_removal(&all_urls, identity.member_id).await.is_some() {
+            return Err(self.refuse_force(Error::ForceRefused(
+                "another member has already forced a new cluster without this one, and is running. Later starts ignore \
+                 the flag. To continue with this member's data alone, stop that member, and delete member/forced in \
+                 this one's data directory",
+            )));
         }
         let (peers, started) = (PeerHttpClient::new(self.config, self.dial), Instant::now());
         let probe = async |other: &consensus::Member| {

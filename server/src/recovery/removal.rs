@@ -30,17 +30,20 @@ impl<H: Host> Recovery<'_, H> {
         if !matches!(exit, ExitReason::Removed) {
             return Ok(exit);
         }
-        let members = raft.status().members.into_iter();
-        let urls = self.other_urls(&members.flat_map(|member| member.peer_urls).collect::<Vec<_>>());
-        let peers = PeerHttpClient::new(self.config, self.dial);
-        let responses = futures::future::join_all(urls.iter().map(|url| peers.get(url, PATH))).await;
-        let own_id = raft.identity().member_id;
-        let kept = responses.iter().flatten().find_map(|response| survivors_end(response.body(), own_id));
+        let urls: Vec<String> = raft.status().members.into_iter().flat_map(|member| member.peer_urls).collect();
+        let kept = self.forced_removal(&urls, raft.identity().member_id).await;
         if let Some(kept) = kept.filter(|kept| *kept < last) {
             let reason = format!("its Raft log ends at term:index {last}, and the survivor's ended at {kept}");
             self.data_dir.mark_removed_with_writes(&reason)?;
         }
         ExitReason::after_removal(self.data_dir)
+    }
+
+    /// Asks the peers whether one has removed the member `id` by force. Returns where that one's log ended then.
+    pub(super) async fn forced_removal(&self, peer_urls: &[String], id: u64) -> Option<Position> {
+        let (peers, urls) = (PeerHttpClient::new(self.config, self.dial), self.other_urls(peer_urls));
+        let responses = futures::future::join_all(urls.iter().map(|url| peers.get(url, PATH))).await;
+        responses.iter().flatten().find_map(|response| survivors_end(response.body(), id))
     }
 }
 

@@ -276,6 +276,19 @@ async fn leftover_force_new_cluster_flag_discards_no_writes_when_its_member_star
     assert_eq!(count(&mut cluster, 0).await, 1);
 }
 
+#[tokio::test]
+async fn shared_force_new_cluster_flag_forms_no_second_cluster() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 2).start().await.unwrap();
+    cluster.kill_all().unwrap();
+    (0..2).for_each(|at| cluster.member(at).flag("--force-new-cluster"));
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    cluster.launch(1).unwrap();
+    let removed = cluster.member(1).running().unwrap();
+    assert!(!removed.wait_for_exit().await.unwrap().success());
+    assert!(removed.log().contains("has already forced a new cluster"), "{}", removed.log());
+}
+
 /// A removed member must always exit, whatever it was doing when it was removed.
 #[tokio::test]
 #[ignore = "needs time"]
