@@ -56,6 +56,18 @@ async fn files_are_private_whatever_the_umask() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
+async fn root_takes_no_backup_that_the_owner_of_the_store_cannot_read() {
+    let (cluster, fixture) = (start_member().await, Fixture::new());
+    let take = format!("take {}", endpoints(&cluster));
+    fixture.succeeds(&take).await;
+    std::os::unix::fs::chown(fixture.path("store/backups"), Some(1234), None).unwrap();
+    let before = tree(&fixture.path("store"));
+    assert!(fixture.fails(&take, "StoreDenied").await.contains("user with ID 1234"));
+    assert_eq!(tree(&fixture.path("store")), before);
+}
+
+#[tokio::test]
 async fn killed_download_leaves_no_file() {
     let (cluster, fixture) = (start_member().await, Fixture::new());
     let mut client = cluster.client().await.unwrap();

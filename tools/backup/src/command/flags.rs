@@ -169,6 +169,7 @@ impl BackupArguments {
     /// Opens the backup store. A missing directory may mean an unmounted file system, so it is created only with
     /// `--create-store`.
     pub fn open(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
+        store::check_owner(&self.access.store).map_err(|error| Failure::new(error.reason(), &error))?;
         self.access.open_with(if self.create_store { IfMissing::Create } else { IfMissing::Fail })
     }
 

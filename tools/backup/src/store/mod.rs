@@ -3,6 +3,7 @@
 mod cause;
 mod diagnosis;
 
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use object_store::{
 use quorate_backoff::Backoff;
 use quorate_format::short_error_chain;
 
+use crate::layout;
 use crate::report::Reason;
 
 pub use cause::ClientError;
@@ -76,6 +78,12 @@ pub enum Error {
     #[error("{url} can't be used")]
     Dir { url: String, source: std::io::Error },
     #[error(
+        "{} belongs to the user with ID {owner}, who couldn't read what root writes there: run this command as that \
+         user, for example with `sudo --user '#{owner}'`",
+        dir.display()
+    )]
+    OtherOwner { dir: PathBuf, owner: u32 },
+    #[error(
         "the store doesn't support conditional writes (If-None-Match), so writing {name} could overwrite an object: if \
          no other process writes to this store, set --store-option aws_conditional_put=disabled, and each write checks \
          first whether the object exists"
@@ -101,7 +109,7 @@ impl Error {
             Self::Retained { .. } => Reason::StoreDenied,
             Self::TooLarge { .. } => Reason::BackupDamaged,
             Self::Missing(_) => Reason::StoreMissing,
-            Self::Dir { .. } => Reason::StoreDenied,
+            Self::Dir { .. } | Self::OtherOwner { .. } => Reason::StoreDenied,
             Self::Object { source, .. } => reason(&source.0),
         }
     }
@@ -257,6 +265,21 @@ fn open_local(url: &str, parsed: &url::Url, if_missing: IfMissing) -> Result<Arc
     let store = object_store::local::LocalFileSystem::new_with_prefix(&path);
     let store = store.map_err(|error| Error::Options { url: url.to_owned(), source: ClientError(error) })?;
     Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))
+}
+
+/// Keeps root from writing to another user's `file://` store. One directory that its owner can't read would fail all
+/// of that user's listings, and so its backups and restores.
+pub fn check_owner(arguments: &StoreArguments) -> Result<(), Error> {
+    let url = url::Url::parse(&arguments.store).ok().filter(|url| url.scheme() == "file");
+    let Some(dir) = url.and_then(|url| url.to_file_path().ok()).map(|dir| dir.join(layout::BACKUPS)) else {
+        return Ok(());
+    };
+    // A network file system may map root to another user, so ask it who would own a new file.
+    let writer = tempfile::tempfile_in(&dir).and_then(|file| file.metadata());
+    match (writer.map(|file| file.uid()), dir.metadata().map(|dir| dir.uid())) {
+        (Ok(0), Ok(owner @ 1..)) => Err(Error::OtherOwner { dir, owner }),
+        _ => Ok(()),
+    }
 }
 
 fn client_options(ca_file: Option<&PathBuf>) -> Result<ClientOptions, Error> {
