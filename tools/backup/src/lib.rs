@@ -9,7 +9,8 @@
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
 //! - [`restore`]: creates data directories. [`mirror`]: replicates a running cluster to a copy of it.
 //! - [`undo`]: reverts one prefix in a running cluster.
-//! - [`etcd`]: connections to cluster members. [`monitor`]: health, metrics and status over HTTP.
+//! - [`etcd`]: connections to cluster members. [`pages`]: reads of large ranges.
+//! - [`monitor`]: health, metrics and status over HTTP.
 //!
 //! This crate is internal to Quorate's binaries.
 
@@ -26,6 +27,7 @@ pub mod live_rows;
 pub mod manifest;
 pub mod mirror;
 pub mod monitor;
+pub mod pages;
 pub mod progress;
 pub mod record;
 pub mod report;

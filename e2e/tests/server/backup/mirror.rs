@@ -138,6 +138,17 @@ async fn mirror_keeps_users_and_survives_root_password_rotation() {
 }
 
 #[tokio::test]
+async fn cut_over_compares_keys_if_target_has_compacted_further() {
+    let migration = Migration::start().await;
+    for number in 0..12 {
+        migration.replicate(&format!("app/{number}")).await;
+    }
+    etcdctl(&migration.target, "root:hush", "compaction 5").await;
+    let cut = migration.cut_over().await;
+    assert!(cut["revision"] == 13 && cut["compactRevision"] == 5 && cut["hash"].is_null(), "{cut}");
+}
+
+#[tokio::test]
 async fn cut_over_copies_changes_of_users_and_roles() {
     for target in [Flavour::Quorate, Flavour::Upstream] {
         let source = Migration::source().await;

@@ -86,6 +86,9 @@ impl Mirror {
         };
         // The target is a copy of the source, so it has the same users.
         let default_user = source.user.clone().filter(|_| self.to_cert.is_none());
+        // The first connection reports an unreadable certificate.
+        let certificate_user =
+            self.to_cert.as_deref().and_then(|path| quorate_tls::peer::read_common_name(path).ok()?);
         let target = ClusterAccess {
             endpoints: self.to,
             ca_file: self.to_cacert,
@@ -94,7 +97,7 @@ impl Mirror {
         };
         let to_failure = |source| Failure::new(Reason::InvalidArguments, &ListenError { address: self.listen, source });
         let listener = quorate_tls::net::listen::bind(self.listen, false).map_err(to_failure)?;
-        let copier = mirror::AccountCopier::new(flags::spool_dir(self.spool), self.keep_user);
+        let copier = mirror::AccountCopier::new(flags::spool_dir(self.spool), self.keep_user, certificate_user);
         let error = mirror::run(source, target, copier, listener, self.token_file).await.map_err(to_failure)?;
         Err(Failure::new(error.reason(), &error))
     }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use prost::Message;
 use quorate_backoff::Backoff;
 use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::{
@@ -13,11 +14,13 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_rpc::Call;
+use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use super::coalesce::Deletion;
 use super::error::{Error, Side};
 use crate::etcd::{self, ClusterAccess, Session};
+use crate::pages::Pages;
 
 /// RPC timeout. etcd's own request timeout is 7 s.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,6 +142,23 @@ impl Member {
     /// Returns the KV hash up to a revision.
     pub(super) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
         self.call_maintenance(HashKvRequest { revision }).await
+    }
+
+    /// Returns a hash of all keys at a revision, without their history.
+    pub(super) async fn hash_keys(&self, revision: i64) -> Result<u32, Error> {
+        let (mut pages, mut hash) =
+            (Pages::new(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"), revision), Sha256::new());
+        loop {
+            let page = match self.call(pages.request()).await {
+                Err(Error::Rpc { status, .. }) if pages.shrink_after(&status) => continue,
+                page => page?,
+            };
+            page.kvs.iter().for_each(|pair| hash.update(pair.encode_length_delimited_to_vec()));
+            if !pages.advance(&page) {
+                let [a, b, c, d, ..] = <[u8; 32]>::from(hash.finalize());
+                return Ok(u32::from_be_bytes([a, b, c, d]));
+            }
+        }
     }
 
     async fn call_maintenance<C: Call>(&self, request: C) -> Result<C::Response, Error> {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message;
 use quorate_backoff::Backoff;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::{prefix_end, short_error_chain};
@@ -15,6 +14,7 @@ use tonic::{Code, Status};
 
 use super::Error;
 use crate::etcd::{self, ClusterAccess, Session};
+use crate::pages::Pages;
 use crate::report::Reason;
 
 /// etcd's own request timeout is 7 s.
@@ -23,9 +23,6 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
-/// A range can only be limited by its number of keys, so that number is adapted to get pages of this size.
-const PAGE_BYTES: usize = 2 << 20;
-const PAGE_KEYS_MAX: usize = 2048;
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// A connection to one member at a time.
@@ -59,30 +56,24 @@ impl Cluster {
         at: i64,
         mut each: impl FnMut(&KeyValue) -> Result<(), Error>,
     ) -> Result<i64, Error> {
-        let (key, range_end) = (prefix.clone(), prefix_end(prefix));
-        let mut request = RangeRequest { key, range_end, revision: at, limit: 8, ..RangeRequest::default() };
+        let mut pages = Pages::new(prefix.clone(), prefix_end(prefix), at);
         let mut revision = i64::MAX;
         loop {
-            let page = match self.call(request.clone()).await {
+            let page = match self.call(pages.request()).await {
                 Err(Error::Rpc(status)) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => {
                     return Err(Error::Compacted(at));
                 }
                 Err(Error::Rpc(status)) if status.message().ends_with("is a future revision") => {
                     return Err(Error::FutureRevision(at));
                 }
-                Err(Error::Rpc(status)) if status.code() == Code::OutOfRange && request.limit > 1 => {
-                    // The page exceeds `RESPONSE_BYTES_MAX`.
-                    request.limit = 1;
-                    continue;
-                }
+                Err(Error::Rpc(status)) if pages.shrink_after(&status) => continue,
                 page => page?,
             };
             revision = revision.min(page.header.as_ref().map_or(0, |header| header.revision));
             page.kvs.iter().try_for_each(&mut each)?;
-            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(revision) };
-            request.key = [&last.key[..], &[0]].concat().into();
-            let fitting = page.kvs.len() * PAGE_BYTES / page.encoded_len();
-            request.limit = fitting.min(4 * page.kvs.len()).clamp(1, PAGE_KEYS_MAX) as i64;
+            if !pages.advance(&page) {
+                return Ok(revision);
+            }
         }
     }
 

@@ -27,8 +27,8 @@ const QUIET_PERIOD: Duration = Duration::from_millis(300);
 #[serde(rename_all = "camelCase")]
 pub struct Cutover {
     pub revision: i64,
-    /// Hash of all keys up to the revision, equal in both clusters. `None` after a restart, if the target has been
-    /// compacted past the revision.
+    /// Hash of all keys up to the revision, equal in both clusters. `None` if the target has compacted further than
+    /// the source, or after a restart, past the revision.
     pub hash: Option<u32>,
     pub compact_revision: i64,
     /// Number of leases. Their TTLs count from the cut-over.
@@ -47,11 +47,6 @@ pub enum CutoverRejection {
          again"
     )]
     Busy { lag: i64 },
-    #[error(
-        "the target is compacted at revision {target}, the source only at {source_revision}: they can be compared when \
-         the source is compacted at {target} or later (give the target the source's quota, and no automatic compaction)"
-    )]
-    Compacted { target: i64, source_revision: i64 },
     #[error(
         "the target would renew the copied leases for a day instead of their TTL: restart its members with \
          --feature-gates=LeaseCheckpoint=true, or etcd 3.5 with --experimental-enable-lease-checkpoint and \
@@ -78,7 +73,6 @@ impl CutoverRejection {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Busy { .. } => "Busy",
-            Self::Compacted { .. } => "Compacted",
             Self::ExtendedLeases => "ExtendedLeases",
             Self::NoSnapshot { .. }
             | Self::UsersChanged
@@ -101,11 +95,8 @@ impl Applier {
             return Ok(Err(busy));
         }
         let revision = self.applied();
-        let (compared, leases) = tokio::try_join!(self.compare_hashes(revision), self.sync_and_renew_leases())?;
-        let (hash, compact_revision) = match compared {
-            Ok(compared) => compared,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let ((hash, compact_revision), leases) =
+            tokio::try_join!(self.compare(revision), self.sync_and_renew_leases())?;
         if self.keeps_extended_leases().await? {
             return Ok(Err(CutoverRejection::ExtendedLeases));
         }
@@ -126,7 +117,7 @@ impl Applier {
         self.target.grant(marker_id(self.target.cluster_id), marker_ttl_s(revision)).await?;
         let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         tracing::info!(revision, hash, compact_revision, leases, took_ms, "the cut-over is done");
-        Ok(Ok(Cutover { revision, hash: Some(hash), compact_revision, leases, took_ms, warning }))
+        Ok(Ok(Cutover { revision, hash, compact_revision, leases, took_ms, warning }))
     }
 
     /// Waits until the target has caught up and writes to the source have stopped.
@@ -162,8 +153,9 @@ impl Applier {
         Ok(self.source.revision().await? == revision)
     }
 
-    /// Compares the `HashKV` of both clusters. Returns their common hash and compact revision.
-    async fn compare_hashes(&self, revision: i64) -> Result<Result<(u32, i64), CutoverRejection>, Error> {
+    /// Fails unless both clusters have the same data. Returns their common `HashKV` if they have the same history, and
+    /// the target's compact revision.
+    async fn compare(&self, revision: i64) -> Result<(Option<u32>, i64), Error> {
         let source = self.source.hash(revision).await?;
         if source.compact_revision > 0 {
             self.target.compact(source.compact_revision).await?;
@@ -173,17 +165,16 @@ impl Applier {
         // `revision`.
         let hash_revision = if source.compact_revision == revision { 0 } else { revision };
         let target = self.target.hash(hash_revision).await?;
-        if target.compact_revision > source.compact_revision {
-            let (target, source_revision) = (target.compact_revision, source.compact_revision);
-            return Ok(Err(CutoverRejection::Compacted { target, source_revision }));
+        // `HashKV` covers the history, so it differs if the target has compacted by itself to free space.
+        let has_same_history = target.compact_revision <= source.compact_revision;
+        let (source_hash, target_hash) = match has_same_history {
+            true => (source.hash, target.hash),
+            false => tokio::try_join!(self.source.hash_keys(revision), self.target.hash_keys(revision))?,
+        };
+        if source_hash != target_hash {
+            return Err(Divergence::HashMismatch { revision, source_hash, target_hash }.into());
         }
-        match source.hash == target.hash {
-            true => Ok(Ok((source.hash, source.compact_revision))),
-            false => {
-                let (source_hash, target_hash) = (source.hash, target.hash);
-                Err(Divergence::HashMismatch { revision, source_hash, target_hash }.into())
-            }
-        }
+        Ok((has_same_history.then_some(source.hash), source.compact_revision.max(target.compact_revision)))
     }
 
     /// Syncs the target's leases with the source's and renews them. Returns their count.

@@ -38,6 +38,8 @@ pub struct AccountCopier {
     spool: PathBuf,
     /// Users of the target that stay as they are.
     kept_users: Vec<String>,
+    /// The CN of the mirror's certificate for the target, which is its user there unless it logs in.
+    certificate_user: Option<String>,
     /// Those of the source and of the target. The lock also keeps a second snapshot out of the spool.
     cached: Mutex<[Option<Accounts>; 2]>,
 }
@@ -50,8 +52,8 @@ pub(super) struct Copied {
 }
 
 impl AccountCopier {
-    pub fn new(spool: PathBuf, kept_users: Vec<String>) -> Self {
-        Self { spool, kept_users, cached: Mutex::default() }
+    pub fn new(spool: PathBuf, kept_users: Vec<String>, certificate_user: Option<String>) -> Self {
+        Self { spool, kept_users, certificate_user, cached: Mutex::default() }
     }
 
     /// Keeps the cache current. Leaves connection errors to the watch and the writes.
@@ -80,10 +82,11 @@ impl AccountCopier {
             Err(rejection) => return Ok(Err(rejection)),
         };
         let changes = plan::changes(&wanted, &found, &self.kept_users);
-        if let Some((name, password)) = target.session.credentials()
+        let login = target.session.credentials().map(|(name, password)| (name, Some(password)));
+        if let Some((name, password)) = login.or_else(|| Some((self.certificate_user.clone()?, None)))
             && found.state.is_enabled
             && !self.kept_users.contains(&name)
-            && plan::locks_out(&changes, &name, &password)
+            && plan::locks_out(&changes, &name, password.as_deref())
         {
             return Ok(Err(CutoverRejection::LockedOut(name)));
         }

@@ -99,7 +99,10 @@ pub(super) fn changes(wanted: &Accounts, found: &Accounts, kept_users: &[String]
             false => Change::DeleteUser(name.clone()),
         });
     }
-    let surplus = found.roles.keys().filter(|role| !wanted.roles.contains_key(*role) && !is_needed(role));
+    let kept_roles: BTreeSet<&String> =
+        found.users.iter().filter(|(name, _)| is_kept(name)).flat_map(|(_, user)| &user.roles).collect();
+    let stays = |role: &String| wanted.roles.contains_key(role) || kept_roles.contains(role) || is_needed(role);
+    let surplus = found.roles.keys().filter(|role| !stays(role));
     changes.extend(surplus.cloned().map(Change::DeleteRole));
     changes
 }
@@ -135,13 +138,15 @@ fn user_changes(name: &str, wanted: User, mut found: Option<&User>, changes: &mu
     changes.extend(wanted.roles.difference(&roles).map(|role| Change::GrantRole { user: user(), role: role.clone() }));
 }
 
-/// Returns whether the changes take the role `root` from this user, or its password.
-pub(super) fn locks_out(changes: &[Change], name: &str, password: &str) -> bool {
+/// Returns whether the changes take the role `root` from this user, or its password. A user that connects with a
+/// certificate needs no password.
+pub(super) fn locks_out(changes: &[Change], name: &str, password: Option<&str>) -> bool {
     changes.iter().any(|change| match change {
         Change::DeleteUser(user) => user == name,
         Change::RevokeRole { user, role } => user == name && role == ROOT,
         Change::SetPassword { user, hash } => {
-            user == name && !bcrypt::verify(password, &String::from_utf8_lossy(hash)).unwrap_or_default()
+            let is_rejected = |password| !bcrypt::verify(password, &String::from_utf8_lossy(hash)).unwrap_or_default();
+            user == name && password.is_some_and(is_rejected)
         }
         _ => false,
     })
@@ -204,5 +209,20 @@ mod tests {
             assert_eq!(plan(&wanted, &found, &["mirror"]), "user passwd root");
             assert_eq!(plan(&wanted, &found, &["mirror", "root"]), "");
         }
+    }
+
+    #[test]
+    fn kept_user_keeps_role_that_only_the_target_has() {
+        let found = accounts(&[("app", Some("1"), "own"), ("b", Some("1"), "own")]);
+        let wanted = accounts(&[("b", Some("1"), "r")]);
+        assert_eq!(plan(&wanted, &found, &["app"]), "role add r, user revoke-role b own, user grant-role b r");
+    }
+
+    #[test]
+    fn certificate_user_is_locked_out_by_its_deletion_but_not_by_a_password() {
+        let found = accounts(&[("mirror", Some("1"), "root")]);
+        let is_locked_out = |wanted| locks_out(&changes(&accounts(wanted), &found, &[]), "mirror", None);
+        assert!(is_locked_out(&[("other", None, "root")]));
+        assert!(!is_locked_out(&[("mirror", Some("2"), "root")]));
     }
 }
