@@ -55,7 +55,8 @@ pub fn compact_older_half(world: &World, view: &ClusterView) -> Option<Step> {
         && !world.cluster.has_remote_members()
         && !migrate::is_in_progress(&world.cluster);
     let (compacted, revision) = revisions(world, view)?;
-    let kept = if view.alarms().is_empty() { MIN_REVISIONS } else { 0 };
+    // With a fixed number, a busy cluster would write more than that between two steps, and never grow.
+    let kept = if view.alarms().is_empty() { MIN_REVISIONS.max(revision / 100) } else { 0 };
     (is_allowed && revision - compacted > kept)
         .then(|| Step::Compact { revision: revision - (revision - compacted) / 2 })
 }
