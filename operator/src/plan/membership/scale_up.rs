@@ -15,7 +15,7 @@ use crate::desired::backup::origin::{BootstrapSource, MissingSource};
 use crate::observe::{ClusterView, Member, MemberEntry, World, job, pod};
 use crate::plan::rollout::rolling_update;
 use crate::plan::step::{Decision, Step, Summary};
-use crate::plan::storage::{deleted_pvc, replacement};
+use crate::plan::storage::{deleted_pvc, replacement, volume};
 
 /// Bootstraps a new cluster by creating its first EtcdMember.
 pub fn bootstrap(world: &World) -> Decision {
@@ -196,8 +196,11 @@ pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
     if !has_caught_up(view, entry) {
         let what = if entry.name.is_empty() { "start" } else { "catch up" };
         let waiting = scaling_up(format!("waiting for {name} to {what}{}", member.blocked_suffix(world.now))).waiting();
-        // The learner may wait for the user indefinitely, which must not hold up the repair of a voter.
-        let repair = || replace::mark_failed_member(world, view).filter(|decision| decision.step.is_some());
+        // The learner may wait for the user indefinitely, which must not hold up repairs or the growth of volumes.
+        let repair = || {
+            let replacement = replace::mark_failed_member(world, view).filter(|decision| decision.step.is_some());
+            replacement.or_else(|| volume::expand(world, view))
+        };
         return Some(needs_user(world, member).then(repair).flatten().unwrap_or(waiting));
     }
     if !quorum_rules::can_promote(view, entry.id) {
