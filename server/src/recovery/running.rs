@@ -1,7 +1,7 @@
 //! Supervises a running member until it must stop, and records the reason for the next start.
 //!
-//! With a corrupt store or WAL, the member keeps serving the readable data. It is replaced as soon as the others have a
-//! quorum without it.
+//! With a corrupt store or WAL, the member keeps serving the readable data. It is replaced, or stops, as soon as the
+//! others have a quorum without it.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -213,15 +213,18 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 RecoveryAction::Stop(StopReason::Mixed) => {
                     return FaultOutcome::Exit(ExitReason::Failed(Error::Mixed(reason).to_string()));
                 }
-                RecoveryAction::Stop(_) => return FaultOutcome::Exit(ExitReason::Failed(stopped_by_policy(&reason))),
                 RecoveryAction::Serve | RecoveryAction::SalvageWal | RecoveryAction::AcceptCopiedWal => {
                     log_advice(source, &reason);
                     return FaultOutcome::Tolerated;
                 }
-                RecoveryAction::Replace => {
-                    let Err(error) = self.request_replacement().await else {
-                        return FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: true });
+                action @ (RecoveryAction::Replace | RecoveryAction::Stop(_)) => {
+                    let (allowed, exit) = match action {
+                        RecoveryAction::Replace => {
+                            (self.request_replacement().await, ExitReason::Lost { reason, is_replaced: true })
+                        }
+                        _ => (self.check_quorum_of_others().await, ExitReason::Failed(stopped_by_policy(&reason))),
                     };
+                    let Err(error) = allowed else { return FaultOutcome::Exit(exit) };
                     if last_error.as_ref() != Some(&error) {
                         tracing::warn!(
                             error,
@@ -281,6 +284,20 @@ impl<'a, H: Host> Supervisor<'a, H> {
                  corrupted in transit"
             );
         }
+    }
+
+    /// Fails while this member's exit would end the quorum, and the return of another member would change that.
+    async fn check_quorum_of_others(&self) -> Result<(), String> {
+        let (own_id, mut voters) = (self.raft.identity().member_id, self.raft.status().members);
+        voters.retain(|member| !member.is_learner);
+        let quorum = voters.len() / 2 + 1;
+        voters.retain(|member| member.id != own_id);
+        let probes = voters.iter().map(|other| self.raft.check_reachable(other.id, &other.peer_urls));
+        let reachable = futures::future::join_all(probes).await.iter().flatten().count();
+        if voters.len() >= quorum && reachable < quorum && !self.raft.is_learner() {
+            return Err("the other members have no quorum without this one".to_owned());
+        }
+        Ok(())
     }
 
     async fn request_replacement(&self) -> Result<(), String> {

@@ -314,6 +314,26 @@ async fn corrupt_store_is_rebuilt_from_complete_wal() {
     assert_eq!(count_keys(&mut cluster.client().await.unwrap()).await, 200);
 }
 
+#[tokio::test]
+async fn on_data_loss_stop_waits_while_the_quorum_needs_the_corrupt_member() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).flag("--on-data-loss=stop").start().await.unwrap();
+    cluster.transfer_leadership(0).await.unwrap();
+    put_many(&cluster, 0, 0, 200).await;
+    cluster.check_hashes_match().await.unwrap();
+    cluster.member(2).terminate().await.unwrap();
+    cluster.launch(2).unwrap();
+    cluster.member(2).ready().await.unwrap();
+    // A restart would write an entry, and a member that can't apply one restarts too.
+    cluster.member(1).running().unwrap().pause().unwrap();
+
+    corrupt_largest_sst(&cluster, 2);
+    cluster.members()[2].client().await.unwrap().hash_kv(0).await.unwrap_err();
+    cluster.member(2).running().unwrap().wait_for_log("no quorum without this one").await.unwrap();
+    assert_eq!(count_keys(&mut cluster.members()[0].client().await.unwrap()).await, 200);
+    cluster.member(1).running().unwrap().resume().unwrap();
+    assert!(failure_log(&mut cluster, 2).await.contains("--on-data-loss is stop"));
+}
+
 /// Flips a bit in a member's largest SST file.
 fn corrupt_largest_sst(cluster: &Cluster, at: usize) {
     let largest = cluster.members()[at].largest_sst().unwrap();
