@@ -171,7 +171,11 @@ async fn restarted_member_logs_lines_that_bitnami_waits_for() {
     let offset = stop_and_read_log(&mut cluster, 2).await.len();
     std::fs::remove_dir_all(cluster.member(2).data_dir()).unwrap();
     cluster.member(2).flag("--initial-cluster-token=another");
+    // An empty member bootstraps only while no peer lists it.
+    (0..2).for_each(|at| cluster.member(at).kill().unwrap());
     cluster.launch(2).unwrap();
+    wait_for_line(&cluster, 2, offset, &["starting local member"]).await;
+    (0..2).for_each(|at| cluster.launch(at).unwrap());
     wait_for_line(&cluster, 2, offset, &[r#""error":"cluster ID mismatch""#]).await;
     assert!(!read_log(&cluster, 2)[offset..].contains(CONNECTED));
 }

@@ -257,6 +257,12 @@ pub async fn deleted_objects_are_recreated_or_reported(env: &mut OperatorEnv) {
     let volumes = env.kubernetes.api().expect(Method::GET, &env.path("persistentvolumeclaims"), None).await.unwrap();
     assert!(volumes["items"].as_array().unwrap().len() >= 3, "{volumes:#}");
     env.apply(THREE).await.unwrap();
+    // The PVC of the deleted EtcdMember is still marked as the first EtcdCluster's, so the user must choose.
+    let stale = format!("data-{name}");
+    env.until("sample", "a choice of PVCs", |status| status["phase"] == "Invalid" && mentions(status, &stale))
+        .await
+        .unwrap();
+    Namespace::of(env).delete(&format!("persistentvolumeclaims/{stale}")).await;
     env.wait_running("sample", 3).await.unwrap();
     assert_eq!(etcdctl_in(env, "sample", &["get", "greeting"]).await, "greeting\nhello\n");
     kstatus.check(&[("EtcdCluster", "Degraded"), ("EtcdCluster", "Unavailable")]).await;

@@ -237,6 +237,7 @@ mod tests {
         drop(PartFile::create(&path).unwrap());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         let part = PartFile::create(&path).unwrap();
+        unnamed::link(&part.file, &part.path).unwrap();
         part.finish(&path).unwrap();
         drop(part);
         assert!(path.exists());
