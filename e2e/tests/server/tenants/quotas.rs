@@ -73,7 +73,7 @@ async fn quota_stops_only_its_prefix_and_changes_while_a_member_is_down() {
     assert_eq!(json!([quota["max_keys"], quota["max_bytes"], quota["bytes"]]), json!([null, 1024, 5]));
     ctl.ok("put /a/2 x").await;
     ctl.ok("quota delete /a/").await;
-    ctl.fails("quota set /a/ --max-keys 1", "is unreachable").await;
+    ctl.ok("quota set /a/ --max-keys 1").await;
 }
 
 #[tokio::test]
