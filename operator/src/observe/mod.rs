@@ -18,7 +18,6 @@ pub mod named;
 pub mod node;
 pub mod pod;
 pub mod saved;
-pub mod secret_versions;
 pub mod secrets;
 pub mod source;
 pub mod world;

@@ -48,8 +48,7 @@ use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::Caches;
 use crate::observe::fleet::Fleet;
-use crate::observe::secret_versions;
-use crate::observe::secrets::SecretCache;
+use crate::observe::secrets::{self, SecretCache};
 
 /// Retry interval while the user has to fix an unwatched object, such as a Secret.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -259,7 +258,7 @@ async fn sync_deployment(
 ) -> kube::Result<()> {
     let mut wanted = wanted.cloned();
     if let Some(template) = wanted.as_mut().and_then(|wanted| Some(&mut wanted.spec.as_mut()?.template)) {
-        let versions = secret_versions::hash(&context.client, namespace, worker::startup_secrets(template)).await?;
+        let versions = secrets::versions::hash(&context.client, namespace, worker::startup_secrets(template)).await?;
         let annotations = template.metadata.get_or_insert_default().annotations.get_or_insert_default();
         annotations.insert(label::SECRET_VERSIONS.to_owned(), versions);
     }

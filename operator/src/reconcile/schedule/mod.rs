@@ -21,7 +21,7 @@ use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
 use crate::desired::backup::worker::{self, BackupCommand};
 use crate::desired::database;
-use crate::observe::{follower as observed, pod, secret_versions, source};
+use crate::observe::{follower as observed, pod, secrets, source};
 use crate::plan::backup::drill::newest;
 use crate::plan::backup::schedule::{self, ObservedSchedule, ScheduleDecision, key_change};
 use crate::plan::backup::{REFERENCE_MISSING, auto_bootstrap, recovery_point};
@@ -157,7 +157,7 @@ async fn settings_hash(
     command.store(&spec.store, namespace, &spec.cluster_name);
     command.identity(spec.encryption.as_ref());
     let pod = command.pod(command.container("", &spec.worker), &spec.worker, BTreeMap::new());
-    let secrets = secret_versions::hash(&context.client, namespace, worker::startup_secrets(&pod)).await?;
+    let secrets = secrets::versions::hash(&context.client, namespace, worker::startup_secrets(&pod)).await?;
     let cluster = cluster.map(|cluster| (cluster.uid(), cluster.formed_id(), cluster.spec.replicas == 0));
     Ok(digest::short(format!("{:?} {secrets} {cluster:?}", schedule.metadata.generation)))
 }

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::Api;
 use kube::{Client, ResourceExt};
 
-use super::named;
 use crate::digest;
+use crate::observe::named;
 
 /// Returns a hash that changes with each update of one of these Secrets. It reveals nothing about their contents.
 pub async fn hash(client: &Client, namespace: &str, names: BTreeSet<&str>) -> kube::Result<String> {

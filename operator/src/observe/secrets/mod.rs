@@ -1,4 +1,7 @@
 //! Caches the Secrets with certificates. They are read by name and not watched.
+//! [`versions`] detects changes of other Secrets.
+
+pub mod versions;
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
