@@ -60,7 +60,7 @@ pub async fn status_reports_quota_and_scheduling_errors_until_fixed(env: &mut Op
     let refusal = async move {
         for number in 0..64 {
             // A put may also fail because of an election.
-            match put(&dial, number).await {
+            match put(&dial, number, 1 << 20).await {
                 Err(refusal) if refusal.contains("database space exceeded") => return refusal,
                 Err(error) => println!("k{number}: {error}"),
                 Ok(()) => {}
@@ -106,7 +106,8 @@ pub async fn sample_takes_ten_quotas_of_overwrites_without_a_failed_write(env: &
     assert!(cluster["status"]["maintenance"].is_null(), "the members need no help: {cluster}");
 }
 
-/// Overwrites four 1 MiB values until old revisions exceed the backend quota.
+/// Overwrites four values until old revisions exceed the backend quota. With large values, etcd's file would have so
+/// many free pages that a defragmentation alone could end the alarm.
 pub async fn operator_compacts_etcd_and_clears_its_nospace_alarm(env: &mut OperatorEnv) {
     let image = Image::UpstreamEtcd.aliases().remove(0);
     let (repository, tag) = image.rsplit_once(':').unwrap();
@@ -117,7 +118,7 @@ pub async fn operator_compacts_etcd_and_clears_its_nospace_alarm(env: &mut Opera
     let dial = env.dial("sample").await.unwrap();
     let writes = async move {
         for number in 0.. {
-            while let Err(error) = put(&dial, number % 4).await {
+            while let Err(error) = put(&dial, number % 4, 128 << 10).await {
                 if error.contains("database space exceeded") {
                     return;
                 }
@@ -135,10 +136,10 @@ pub async fn operator_compacts_etcd_and_clears_its_nospace_alarm(env: &mut Opera
     assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
 }
 
-/// Writes a megabyte through a new connection.
-async fn put(dial: &Dialer, number: u32) -> Result<(), String> {
+/// Writes a value through a new connection.
+async fn put(dial: &Dialer, number: u32, bytes: usize) -> Result<(), String> {
     let mut client = dial.connect(0).await.map_err(|error| error.to_string())?;
-    let put = client.put(format!("k{number}"), vec![b'v'; 1 << 20], None).await;
+    let put = client.put(format!("k{number}"), vec![b'v'; bytes], None).await;
     put.map(drop).map_err(|error| error.to_string())
 }
 
@@ -168,7 +169,7 @@ pub async fn full_volume_is_reported_while_other_members_serve(env: &mut Operato
     let dial = env.dial("sample").await.unwrap();
     let puts = async move {
         for number in 0..100 {
-            while let Err(error) = put(&dial, number).await {
+            while let Err(error) = put(&dial, number, 1 << 20).await {
                 eprintln!("k{number} again: {error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
