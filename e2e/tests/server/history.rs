@@ -180,8 +180,20 @@ async fn periodic_compaction_continues_across_restarts() {
 #[tokio::test]
 #[ignore = "needs root, time"]
 async fn history_never_fills_a_disk_of_twice_the_quota() {
-    let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag(quota(512 << 20)).prepare().unwrap();
-    let volume = Volume::tmpfs(cluster.dir(), 1024).await.unwrap();
+    overwrite_on_disk(Cluster::builder(Flavour::Quorate, 1).flag(quota(512 << 20)).prepare().unwrap(), 1024, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn history_never_fills_a_disk_that_has_other_files() {
+    overwrite_on_disk(Cluster::builder(Flavour::Quorate, 1).prepare().unwrap(), 4096, 3072).await;
+}
+
+async fn overwrite_on_disk(mut cluster: Cluster, size_mib: u32, other_mib: u64) {
+    let volume = Volume::tmpfs(cluster.dir(), size_mib).await.unwrap();
+    let mut other = std::fs::File::create(volume.path().join("other")).unwrap();
+    std::io::copy(&mut std::io::Read::take(std::io::repeat(0), other_mib << 20), &mut other).unwrap();
+    drop(other);
     cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
     cluster.launch_all().await.unwrap();
     let (client, mut peak_bytes) = (cluster.client().await.unwrap(), 0);

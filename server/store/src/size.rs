@@ -16,6 +16,8 @@ const PAGE_BYTES: i64 = 4096;
 const EMPTY_BYTES: i64 = 5 * PAGE_BYTES;
 /// What the WAL takes however small the database is: two full segments, the active one and the spare.
 const WAL_BYTES: u64 = 4 * 64_000_000;
+/// Other files that fill the disk never push out all history. RocksDB wouldn't return so little space anyway.
+const MIN_SHARED_CAPACITY_BYTES: u64 = 64 << 20;
 
 /// Sizes in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,16 +38,18 @@ impl Store {
         self.shared.publish(&state);
     }
 
-    /// Returns the size in use that the store's disk holds under constant overwrites, if nothing else uses that disk.
+    /// Returns the size in use that the store's disk holds under constant overwrites, beside its other files.
     pub fn disk_capacity(&self) -> Option<u64> {
         let backend = self.shared.read().backend.clone();
-        backend.disk_space().map(capacity)
+        Some(capacity(backend.disk_space()?, self.size().in_use.unsigned_abs()))
     }
 }
 
 /// Each byte in use takes up to three, with the removed rows that RocksDB's files still have and a longer WAL.
-fn capacity(disk: DiskSpace) -> u64 {
-    (disk.size.saturating_sub(disk.min_free() + disk.reserved() + WAL_BYTES) / 3).max(disk.size / 16)
+fn capacity(disk: DiskSpace, in_use_bytes: u64) -> u64 {
+    let alone = (disk.size.saturating_sub(disk.min_free() + disk.reserved() + WAL_BYTES) / 3).max(disk.size / 16);
+    let beside_others = in_use_bytes + disk.free.saturating_sub(disk.min_free()) / 3;
+    alone.min(beside_others.max(MIN_SHARED_CAPACITY_BYTES))
 }
 
 /// Returns the bytes that one row adds to the size. Metadata rows add nothing, because the size of an empty database
@@ -62,4 +66,17 @@ pub(super) fn in_use(rows_bytes: i64) -> i64 {
     EMPTY_BYTES
         + rows_bytes.div_euclid(PAGE_BYTES) * PAGE_BYTES
         + if rows_bytes % PAGE_BYTES == 0 { 0 } else { PAGE_BYTES }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn capacity_shrinks_only_for_other_files() {
+        let mib =
+            |free: u64, in_use: u64| capacity(DiskSpace { size: 4096 << 20, free: free << 20 }, in_use << 20) >> 20;
+        assert_eq!([mib(3900, 0), mib(1000, 1000)], [1209, 1209]);
+        assert_eq!([mib(792, 0), mib(100, 500), mib(100, 1)], [200, 500, 64]);
+    }
 }

@@ -11,6 +11,9 @@ const COMPACT_PERCENT: u64 = 80;
 const KEEP_PERCENT: u64 = 60;
 /// Writes wait from here on. The rest of the budget is for those that are under way.
 const WAIT_PERCENT: u64 = 90;
+/// A compaction for overdue writes keeps this much. If it freed only what they need, the next ones would wait as long,
+/// and a slow watcher would set the pace of all writers.
+const OVERDUE_KEEP_PERCENT: u64 = 70;
 /// The history that stays behind the slowest watcher. Its client may resume from an earlier revision than the member
 /// has sent, and it is what a watcher can lose before it is cancelled.
 const WATCHER_MARGIN_PERCENT: u64 = 25;
@@ -90,7 +93,7 @@ pub fn decide(limits: Limits, sizes: &Reclaimable, demand: Demand, watched: Opti
     let harmless = unwatched.min(history - share(KEEP_PERCENT));
     let for_writes = history.saturating_sub(share(WAIT_PERCENT - MIN_FREED_PERCENT));
     let decision = if demand.is_overdue && harmless < for_writes {
-        sizes.revision_that_frees(for_writes).map(Decision::OverruleWatchers)
+        sizes.revision_that_frees(history - share(OVERDUE_KEEP_PERCENT)).map(Decision::OverruleWatchers)
     } else if harmless <= share(MIN_FREED_PERCENT) {
         None
     } else if history >= share(WAIT_PERCENT) {
@@ -165,7 +168,7 @@ mod tests {
         );
         assert_eq!(
             watched.map(|at| with(OVERDUE, at)),
-            [Compact(300), Compact(100), OverruleWatchers(10), OverruleWatchers(10)]
+            [Compact(300), Compact(100), OverruleWatchers(200), OverruleWatchers(200)]
         );
     }
 

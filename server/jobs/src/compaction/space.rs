@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// The pause after a failure, which is logged.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// A volume can grow while the member runs.
+/// A volume can grow while the member runs, and so can the other files on it.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Writes may be waiting while a member fails to respond.
 const PEER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -183,12 +183,14 @@ impl Job {
 
     async fn check_disk(&mut self) {
         let revision = self.store.revision();
-        if self.disk_checked.is_some_and(|(time, at)| at == revision || time.elapsed() < DISK_CHECK_INTERVAL) {
+        let is_idle = |at| at == revision && !self.raft.has_full_disk();
+        if self.disk_checked.is_some_and(|(time, at)| is_idle(at) || time.elapsed() < DISK_CHECK_INTERVAL) {
             return;
         }
         self.disk_checked = Some((Instant::now(), revision));
         let store = self.store.clone();
         if let Ok(Some(bytes)) = threads::spawn_blocking(move || store.disk_capacity()).await {
+            self.settled = self.settled.filter(|_| bytes >= self.limits.disk_bytes);
             self.limits.disk_bytes = bytes;
         }
     }
