@@ -1,7 +1,8 @@
 //! Keeps plaintext out of a store that has encrypted data.
 //!
 //! `take` and `record` usually run as separate services, so `--recipient` is easily missing from one of them. A
-//! command that encrypts marks the store, and one that doesn't refuses a marked store.
+//! command that encrypts marks the store, and one that doesn't refuses a marked store. Credentials that cover
+//! only the backups and the changes can't use the mark, so then only the backups tell.
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -51,7 +52,8 @@ pub async fn admit(store: &dyn ObjectStore, encryption: Encryption, allows_plain
         }
         Encryption::Age if is_marked(store).await? => Ok(()),
         Encryption::Age => {
-            Ok(store::put_new(store, layout::ENCRYPTED, Bytes::new()).await.map_err(catalogue::Error::Store)?)
+            let marked = store::put_new(store, layout::ENCRYPTED, Bytes::new()).await;
+            unless_denied(marked.map_err(|error| catalogue::Error::Store(error).into()))
         }
     }
 }
@@ -65,8 +67,13 @@ async fn is_marked(store: &dyn ObjectStore) -> Result<bool, Error> {
     // The response to a failed HEAD request wouldn't say why.
     match store.get(&Path::from(layout::ENCRYPTED)).await {
         Err(object_store::Error::NotFound { .. }) => Ok(false),
-        found => Ok(found.map(|_| true)?),
+        found => unless_denied(found.map(|_| true).map_err(Error::from)),
     }
+}
+
+/// Credentials that are wrong altogether fail at the next request.
+fn unless_denied<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
+    result.or_else(|error| if error.reason() == Reason::StoreDenied { Ok(T::default()) } else { Err(error) })
 }
 
 /// A store can have encrypted backups without the mark: they may be older than it, or copied from another store.
@@ -90,6 +97,16 @@ mod tests {
 
     use super::*;
     use crate::manifest::Manifest;
+
+    #[test]
+    fn mark_is_optional_only_for_credentials_that_exclude_it() {
+        let denied = object_store::Error::PermissionDenied { path: String::new(), source: "403".into() };
+        let unavailable = object_store::Error::Generic { store: "S3", source: "503".into() };
+        assert_eq!(
+            [denied, unavailable].map(|error| unless_denied::<bool>(Err(error.into())).ok()),
+            [Some(false), None]
+        );
+    }
 
     #[tokio::test]
     async fn encrypted_backup_refuses_plaintext_without_the_mark() {
