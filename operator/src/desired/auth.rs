@@ -47,6 +47,14 @@ pub fn is_managed(cluster: &EtcdCluster) -> bool {
     cluster.spec.auth.enabled || status.is_some_and(|auth| auth.enabled)
 }
 
+/// Returns whether restored data must have authentication from its first request on, even if its backup had none. The
+/// user's own certificate may not be root's, and would then lock the operator out.
+pub fn restores_with_auth(cluster: &EtcdCluster) -> bool {
+    let was_enabled = cluster.status.as_ref().and_then(|status| status.auth.as_ref()).is_some_and(|auth| auth.enabled);
+    let has_own_certificate = matches!(cluster.spec.tls.client.mode, Mode::Secret);
+    was_enabled || cluster.spec.auth.enabled && !has_own_certificate
+}
+
 /// Returns the name of the Secret with the root password that members without client TLS accept.
 pub fn password_secret_name(cluster: &EtcdCluster) -> Option<String> {
     if is_managed(cluster) {

@@ -532,7 +532,8 @@ mod tests {
                 origin::RestoreSource::from_origin(&serde_json::from_value(store).unwrap(), &cluster, None).unwrap();
             let from = BootstrapSource::Backup(Box::new(source));
             let (command, _) = origin::fetch_command(&from, &cluster, &seed(&cluster)).unwrap();
-            let found = command.arguments.iter().find(|flag| flag.contains("password") || flag.contains("auth"));
+            let found = command.arguments.iter().find(|flag| flag.contains("password") || flag.contains("refuse"));
+            assert_eq!(command.arguments.contains(&"--enable-authentication".to_owned()), cluster.spec.auth.enabled);
             let mounted = command.volumes.iter().find_map(|volume| volume.secret.as_ref()?.secret_name.as_deref());
             assert_eq!((found.map(String::as_str), mounted), (flag, secret));
         }

@@ -77,6 +77,23 @@ async fn revoked_password_and_deleted_user_stay_gone(flavour: Flavour) {
 }
 
 #[tokio::test]
+async fn restore_can_enable_authentication_that_the_backup_lacks() {
+    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    write(&mut cluster.client().await.unwrap(), "a=1").await;
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    std::fs::write(fixture.path("password"), "new").unwrap();
+    for (flags, password) in [("--root-password-file=@/password", Some("new")), ("", None)] {
+        let (restored, _) = restore(&fixture, &format!("--latest --enable-authentication {flags}")).await;
+        let refusal = restored.client().await.unwrap().get("a", None).await.unwrap_err().to_string();
+        assert!(refusal.contains("user name is empty"), "{refusal}");
+        assert!(log_in(&restored, "root", "").await.is_err());
+        if let Some(password) = password {
+            assert_eq!(log_in(&restored, "root", password).await.unwrap().get("a", None).await.unwrap().count(), 1);
+        }
+    }
+}
+
+#[tokio::test]
 async fn restore_revives_no_revoked_password_or_deleted_user() {
     revoked_password_and_deleted_user_stay_gone(Flavour::under_test()).await;
 }

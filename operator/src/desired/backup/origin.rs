@@ -10,7 +10,7 @@ use crate::crd::backup::Phase;
 use crate::crd::bootstrap::Migrate;
 use crate::crd::store::{Encryption, Store, Worker};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupStatus, EtcdCluster, EtcdMember, EtcdRestore, Origin};
-use crate::desired::auth::RootAccess;
+use crate::desired::auth::{RootAccess, restores_with_auth};
 use crate::desired::database;
 use crate::desired::pod::{DATA_MOUNT, cluster_state_env};
 
@@ -221,6 +221,9 @@ pub fn fetch_command(
                 source.bumped_before.iter().for_each(|revision| command.flag("bump-above", revision));
                 command.arguments.push("--mark-compacted".to_owned());
                 command.arguments.extend(source.snapshot.is_none().then(|| "--bump-above-store".to_owned()));
+            }
+            if restores_with_auth(cluster) {
+                command.switch("enable-authentication");
             }
             (command, source.worker.clone())
         }

@@ -1,4 +1,4 @@
-//! Handles snapshots with authentication enabled, whose root password may be unknown by now.
+//! Handles a snapshot's authentication, which may be off, or have a root password that is unknown by now.
 
 use std::path::{Path, PathBuf};
 
@@ -11,15 +11,21 @@ use quorate_restore::database::{Buckets, all_rows};
 use super::Error;
 use crate::etcd;
 
+/// The name of both the user and its role.
+const ROOT: &str = "root";
 /// etcd's default for `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;
 
-/// Flags that apply if authentication is enabled in the snapshot.
+/// Flags for the authentication of the restored data.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct AuthOptions {
     /// Fail if authentication is enabled in the data
     #[arg(long)]
     pub(super) refuse_authentication: bool,
+
+    /// Enable authentication if it is off in the data, and create the user root if it is missing
+    #[arg(long, conflicts_with = "refuse_authentication")]
+    pub(super) enable_authentication: bool,
 
     /// If authentication is enabled in the data, give the user root the password in this file
     #[arg(long, value_name = "FILE", conflicts_with = "refuse_authentication")]
@@ -37,13 +43,34 @@ impl AuthOptions {
         if is_enabled && self.refuse_authentication {
             return Err(Error::Authentication);
         }
+        if !is_enabled && self.enable_authentication {
+            enable(snapshot, replaced)?;
+        }
+        let is_enabled = is_enabled || self.enable_authentication;
         if is_enabled && let Some(file) = &self.root_password_file {
             let users = replaced.entry("authUsers").or_insert(all_rows(snapshot, "authUsers")?);
-            let root = users.entry(b"root".to_vec()).or_default();
+            let root = users.entry(ROOT.into()).or_default();
             *root = with_password(Bytes::copy_from_slice(root), file, cluster_id).map_err(Error::RootPassword)?;
         }
         Ok(is_enabled)
     }
+}
+
+/// Enables authentication. A new `root` has no password that works, but can be given one.
+fn enable(snapshot: &Reader, replaced: &mut Buckets) -> Result<(), Error> {
+    let auth = replaced.entry("auth").or_insert(all_rows(snapshot, "auth")?);
+    auth.insert(b"authEnabled".to_vec(), vec![1]);
+    let users = replaced.entry("authUsers").or_insert(all_rows(snapshot, "authUsers")?);
+    let row = users.entry(ROOT.into()).or_default();
+    let mut root = User::decode(&row[..]).map_err(|error| Error::RootPassword(error.into()))?;
+    root.name = ROOT.into();
+    root.options.get_or_insert_default();
+    // etcd searches the roles by bisection.
+    if let Err(index) = root.roles.binary_search(&ROOT.to_owned()) {
+        root.roles.insert(index, ROOT.to_owned());
+    }
+    *row = root.encode_to_vec();
+    Ok(())
 }
 
 /// Changes whenever authentication is switched, or a user or role changes.
@@ -109,7 +136,7 @@ mod tests {
 
     #[test]
     fn snapshot_with_auth_enabled_is_rejected_only_on_request() {
-        let refusing = AuthOptions { refuse_authentication: true, root_password_file: None };
+        let refusing = AuthOptions { refuse_authentication: true, ..AuthOptions::default() };
         assert_eq!(refusing.root_user(&snapshot(true), 1).unwrap_err().reason(), Reason::InvalidArguments);
         assert_eq!(refusing.root_user(&snapshot(false), 1).unwrap(), None);
         assert_eq!(AuthOptions::default().root_user(&snapshot(true), 1).unwrap(), None);
@@ -118,7 +145,7 @@ mod tests {
     #[test]
     fn all_members_get_same_root_with_new_password_and_old_roles() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let options = AuthOptions { refuse_authentication: false, root_password_file: Some(file.path().to_owned()) };
+        let options = AuthOptions { root_password_file: Some(file.path().to_owned()), ..AuthOptions::default() };
         let root_user = || options.root_user(&snapshot(true), 1);
         assert_eq!(root_user().unwrap_err().reason(), Reason::InvalidArguments, "the file is empty");
         std::fs::write(&file, "new\n").unwrap();
