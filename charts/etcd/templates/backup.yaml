@@ -46,22 +46,28 @@ spec:
 {{- if $hasOwnClaim }}
 {{- $name := include "etcd.backup.claimName" . }}
 {{- /* The access modes and the class are immutable, and Bitnami's chart has other defaults. */}}
-{{- $live := (lookup "v1" "PersistentVolumeClaim" (include "etcd.namespace" .) $name).spec | default dict }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" (include "etcd.namespace" .) $name }}
+{{- $live := $claim.spec | default dict }}
+{{- $class := coalesce $backup.pvc.storageClassName .Values.global.storageClass .Values.global.defaultStorageClass }}
+{{- /* A class that Kubernetes has filled in stays out of the manifests, or a rollback would try to remove it. */}}
+{{- $isDefaulted := or (and (not $claim) (not $class)) (dig "metadata" "annotations" "quorate.io/default-class" "" $claim) }}
+{{- $annotations := include "etcd.keep" . | fromYaml }}
+{{- if $isDefaulted }}
+{{- $_ := set $annotations "quorate.io/default-class" "true" }}
+{{- end }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {{- include "etcd.backup.metadata" (dict "root" . "name" $name "annotations" (include "etcd.keep" .)) | nindent 2 }}
+metadata: {{- include "etcd.backup.metadata" (dict "root" . "name" $name "annotations" (toYaml $annotations)) | nindent 2 }}
 spec:
   accessModes: {{ $live.accessModes | default $backup.pvc.accessModes | toJson }}
   resources:
     requests:
       storage: {{ $backup.pvc.size | quote }}
-  {{- if hasKey $live "storageClassName" }}
+  {{- if and (hasKey $live "storageClassName") (not $isDefaulted) }}
   storageClassName: {{ quote $live.storageClassName }}
-  {{- else }}
-  {{- with coalesce $backup.pvc.storageClassName .Values.global.storageClass .Values.global.defaultStorageClass }}
-  storageClassName: {{ eq . "-" | ternary "" . | quote }}
-  {{- end }}
+  {{- else if and $class (not $isDefaulted) }}
+  storageClassName: {{ eq $class "-" | ternary "" $class | quote }}
   {{- end }}
 {{- end }}
 {{- /* The members need the listing only to create a cluster. It is retried until the store responds. */}}
