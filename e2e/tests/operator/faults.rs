@@ -78,6 +78,21 @@ pub async fn status_reports_quota_and_scheduling_errors_until_fixed(env: &mut Op
     assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
 }
 
+pub async fn single_member_that_rebuilds_its_store_is_reported(env: &mut OperatorEnv) {
+    env.apply(&THREE.replace("  storage:", "  replicas: 1\n  storage:")).await.unwrap();
+    let cluster = env.wait_running("sample", 1).await.unwrap();
+    assert_eq!(etcdctl_in(env, "sample", &["put", "k", "v"]).await, "OK\n");
+    let (namespace, name) = (Namespace::of(env), cluster["status"]["members"][0]["name"].as_str().unwrap());
+    let pvc = namespace.get(&format!("persistentvolumeclaims/data-{name}")).await;
+    let volume = env.kubernetes.node(1).volumes().join(pvc["spec"]["volumeName"].as_str().unwrap());
+    // RocksDB reads this file only when it opens.
+    std::fs::write(volume.join("data/member/store/CURRENT"), "corrupt").unwrap();
+    namespace.delete(&format!("pods/{name}")).await;
+    let is_reported = |status: &Value| status["lastCorruption"]["member"] == name && status["phase"] == "Running";
+    env.until("sample", "the corruption", is_reported).await.unwrap();
+    assert_eq!(etcdctl_in(env, "sample", &["get", "k"]).await, "k\nv\n");
+}
+
 /// With `QUORATE_E2E_REAL_QUOTA` set, the manifest keeps its quota of 512 MiB.
 pub async fn sample_takes_ten_quotas_of_overwrites_without_a_failed_write(env: &mut OperatorEnv) {
     const WRITERS: usize = 8;

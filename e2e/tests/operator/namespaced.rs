@@ -109,6 +109,7 @@ async fn faults_are_reported_and_clusters_recover() {
     in_namespaces!(
         &kubernetes,
         "limits" => faults::status_reports_quota_and_scheduling_errors_until_fixed,
+        "rebuild" => faults::single_member_that_rebuilds_its_store_is_reported,
         "deletions" => faults::deleted_objects_are_recreated_or_reported,
         "rejections" => rejections::rejected_objects_are_reported_without_stopping_members,
         "volume" => faults::full_volume_is_reported_while_other_members_serve,

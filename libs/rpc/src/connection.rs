@@ -58,10 +58,14 @@ impl Connection {
     }
 
     pub async fn call<C: Call>(&self, request: C) -> Result<C::Response, Status> {
+        Ok(self.call_with_headers(request).await?.into_inner())
+    }
+
+    pub async fn call_with_headers<C: Call>(&self, request: C) -> Result<tonic::Response<C::Response>, Status> {
         let mut grpc = Grpc::new(self.transport()).max_decoding_message_size(self.max_response_bytes);
         grpc.ready().await.map_err(|error| Status::unavailable(short_error_chain(&error)))?;
         let path = PathAndQuery::from_static(C::PATH);
-        Ok(grpc.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+        grpc.unary(Request::new(request), path, ProstCodec::default()).await
     }
 
     /// Returns the transport for a generated client, which streaming RPCs need.

@@ -25,7 +25,7 @@ use quorate_tls::client::Connector;
 use quorate_tls::net::address::{self, Address};
 use quorate_tls::net::dial::Dialer;
 use rustls::ClientConfig;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 /// Timeout for connecting and for reads.
 const RPC_TIMEOUT: Duration = Duration::from_secs(3);
@@ -134,8 +134,11 @@ impl Client {
         &self.member
     }
 
-    pub async fn status(&self) -> Result<StatusResponse, Error> {
-        self.call(RPC_TIMEOUT, StatusRequest {}).await
+    pub async fn status(&self) -> Result<Response<StatusResponse>, Error> {
+        self.with_timeout(RPC_TIMEOUT)
+            .call_with_headers(StatusRequest {})
+            .await
+            .map_err(|status| self.rpc_error(status))
     }
 
     /// Returns the member list, read linearizably.

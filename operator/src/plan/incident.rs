@@ -24,8 +24,11 @@ fn evidence(world: &World, member: &Member) -> Option<String> {
             Some("it has lost data, and has rejoined with a new ID on the same volume; its log has the cause")
         } else if view.alarms().contains(&(Alarm::Corrupt, id)) {
             Some("its data differs from the other members'")
+        } else if view.statuses.get(&id)?.has_corrupt_store {
+            Some("its store is corrupt; its log has the cause")
         } else {
-            view.statuses.get(&id)?.has_corrupt_store.then_some("its store is corrupt; its log has the cause")
+            let evidence = "its WAL is corrupt, so it can't restart; its log has the cause and the repair";
+            view.statuses.get(&id)?.has_corrupt_wal.then_some(evidence)
         }
     };
     member.pod.as_ref().and_then(replace::corruption).or_else(|| reported().map(str::to_owned))
@@ -42,12 +45,21 @@ pub fn describe(corrupt: &[(&Member, String)]) -> String {
     corrupt.iter().map(|(member, evidence)| format!("{}: {evidence}", member.name())).collect::<Vec<_>>().join("; ")
 }
 
-/// Computes `status.lastCorruption`. It changes when `DataIntact` first names a member.
+/// Computes `status.lastCorruption`. It changes when `DataIntact` first names a member, or a member has rebuilt its
+/// store.
 pub fn last_corruption(world: &World, before: &EtcdClusterStatus) -> Option<Incident> {
     let known = before.conditions.iter().find(|one| one.type_ == condition::DATA_INTACT);
     let is_new = |member: &Member| known.is_none_or(|known| !known.message.contains(&format!("{}: ", member.name())));
     let found = corrupt_members(world).into_iter().find(|(member, _)| is_new(member));
-    found.map(|(member, message)| noticed(world, member.name(), message)).or_else(|| before.last_corruption.clone())
+    let found = found.map(|(member, message)| noticed(world, member.name(), message));
+    found.or_else(|| rebuilt_stores(world).chain(before.last_corruption.clone()).max_by_key(|incident| incident.time.0))
+}
+
+fn rebuilt_stores(world: &World) -> impl Iterator<Item = Incident> {
+    let message = "it has rebuilt its corrupt store from its WAL, on the same volume; its log has the cause";
+    world.etcd.view().into_iter().flat_map(|view| view.statuses.values()).filter_map(|status| {
+        Some(Incident { member: status.member.clone(), time: Time(status.store_rebuilt_at?), message: message.into() })
+    })
 }
 
 pub fn last_replacement(world: &World, decision: &Decision, before: &EtcdClusterStatus) -> Option<Incident> {
@@ -137,7 +149,8 @@ mod tests {
             let last = json!({"terminated": {"exitCode": 1, "message": exit::Reason::Other.before(STOPPED)}});
             set_unready(world, 2, json!({"ready": true, "state": {"running": {}}, "lastState": last}));
         });
-        for fact in [alarm, store, rejoined, restarted] {
+        let wal = With(|world| status_mut(world, 2).has_corrupt_wal = true);
+        for fact in [alarm, store, wal, rejoined, restarted] {
             let world = world_with(&[fact]);
             let (status, events) = report(&world);
             assert!(!is_intact(&status) && events.contains(&"DataCorrupt".to_owned()), "{events:?}");
@@ -146,6 +159,16 @@ mod tests {
         assert!(report(&world_with(&[rejoined])).0.last_replacement.is_some());
         assert_eq!(plan::next(&world_with(&[store])).summary.reason, Reason::Corrupt);
         assert_blocked_by(plans("Dismiss"), &[restarted], &[Repair(Auto::Disabled), Down(1)]);
+    }
+
+    #[test]
+    fn rebuilt_store_is_reported_once_and_counts_as_intact() {
+        let mut world = world_with(&[With(|world| status_mut(world, 1).store_rebuilt_at = Some(world.now))]);
+        let (status, events) = report(&world);
+        assert_eq!(events, ["DataCorrupt"]);
+        assert!(is_intact(&status) && status.last_corruption.as_ref().unwrap().member == world.members[1].name());
+        world.cluster.status = Some(status);
+        assert!(report(&world).1.is_empty());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The production implementation of [`recovery::Host`].
 
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use quorate_api::waiting::Waiting;
 use quorate_config::{Config, Gate, Url};
@@ -56,6 +57,14 @@ impl recovery::Host for Host<'_> {
     fn is_live_copy(&self, data_dir: &DataDir) -> bool {
         // Without its WAL volume, the member exits and must change nothing.
         self.config.wal_path().exists() && recovery::RunningMarker::detect_copy(data_dir)
+    }
+
+    fn report_rebuilt_store(&self) {
+        self.metrics.server.store_rebuilt_at.set(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64);
+    }
+
+    fn report_corrupt_wal(&self, is_corrupt: bool) {
+        self.metrics.server.has_corrupt_wal.set(is_corrupt.into());
     }
 
     async fn listens_at(&self, url: &Url) -> bool {

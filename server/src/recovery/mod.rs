@@ -64,6 +64,12 @@ pub trait Host {
         false
     }
 
+    /// Tells monitoring that this start rebuilds a corrupt store. The member then looks healthy, but its disk may fail.
+    fn report_rebuilt_store(&self) {}
+
+    /// Tells monitoring whether the running member's WAL is corrupt.
+    fn report_corrupt_wal(&self, _is_corrupt: bool) {}
+
     /// Chooses the ID of a replacement member.
     fn successor_of(&self, _former_id: u64) -> u64 {
         rand::random()

@@ -166,6 +166,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 _ = self.store.corruption().wait(), if !serves_corrupt_store => FaultSource::Store,
                 corruption = &mut wal_scrub => {
                     wal_scrub.set(check(SCRUB_INTERVAL));
+                    self.recovery.host.report_corrupt_wal(true);
                     FaultSource::Wal(corruption)
                 }
                 Ok(()) = rejected.changed() => {
@@ -175,7 +176,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
             };
             match (self.handle(&source, is_wal_corrupt).await, source) {
                 (FaultOutcome::Exit(exit), _) => return exit,
-                (FaultOutcome::Cleared, _) => {}
+                (FaultOutcome::Cleared, _) => self.recovery.host.report_corrupt_wal(is_wal_corrupt),
                 (FaultOutcome::Tolerated, FaultSource::Store) => serves_corrupt_store = true,
                 (FaultOutcome::Tolerated, FaultSource::Wal(_)) => is_wal_corrupt = true,
             }

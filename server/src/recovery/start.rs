@@ -153,6 +153,7 @@ impl<H: Host> Recovery<'_, H> {
                 RecoveryAction::Wait | RecoveryAction::Replace => return Ok(RepairOutcome::Pending(report, action)),
                 RecoveryAction::RebuildStore => {
                     tracing::error!(error = report.reason(), "the store is corrupt; rebuilding it from the WAL");
+                    self.host.report_rebuilt_store();
                     self.data_dir.clear_store()?;
                 }
                 RecoveryAction::SalvageWal => self.salvage(&report).await?,

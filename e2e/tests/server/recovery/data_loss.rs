@@ -311,6 +311,8 @@ async fn corrupt_store_is_rebuilt_from_complete_wal() {
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
     assert!(cluster.member(0).running().unwrap().log().contains("rebuilding it from the WAL"));
+    let (_, metrics) = health::get(cluster.member(0).endpoint().parse().unwrap(), "/metrics").await.unwrap();
+    assert!(metrics.lines().any(|line| line.starts_with("quorate_server_store_rebuilt") && !line.ends_with(" 0")));
     assert_eq!(count_keys(&mut cluster.client().await.unwrap()).await, 200);
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use quorate_format::id::DISK_ALARM_MEMBER_ID;
 use quorate_format::position::Position;
 use quorate_proto::takeover;
@@ -116,6 +117,10 @@ pub struct EndpointStatus {
     pub last_entry: Option<Position>,
     /// Whether the member serves although it can't read a part of its store.
     pub has_corrupt_store: bool,
+    /// Whether the member serves although its next start would find its WAL corrupt.
+    pub has_corrupt_wal: bool,
+    /// When the server rebuilt its corrupt store from its WAL, if it did at its last start.
+    pub store_rebuilt_at: Option<Timestamp>,
     pub is_learner: bool,
     /// Id of the leader. 0 if the member knows no leader.
     pub leader: u64,

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use jiff::Timestamp;
+use quorate_format::corruption;
 use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
 use rustls::ClientConfig;
+use tonic::Response;
 
 use super::etcd::{Alarm, ClusterView, EndpointStatus, EtcdState, MemberEntry, ProbeFailure};
 use super::login::{Login, RootPasswords};
@@ -54,7 +57,7 @@ pub async fn probe_cluster(
         is_partitioned &= response.as_ref().is_err_and(Error::may_be_partitioned);
         match response {
             Ok((client, status, members)) => {
-                let header = status.header.unwrap_or_default();
+                let header = status.get_ref().header.unwrap_or_default();
                 // Several targets can lead to one member.
                 view.statuses.entry(header.member_id).or_insert_with(|| convert_status(client.member(), status));
                 connections.clients.push((header.member_id, client));
@@ -130,7 +133,7 @@ async fn probe_entry(
         let Ok(client) = Client::connect_to_url(&entry.name, url, tls.clone()).await else { continue };
         let client = client.with_token(token.cloned());
         if let Ok(status) = client.status().await
-            && status.header.as_ref().is_some_and(|header| header.member_id == entry.id)
+            && status.get_ref().header.as_ref().is_some_and(|header| header.member_id == entry.id)
         {
             return Some((entry.id, client, convert_status(&entry.name, status)));
         }
@@ -138,7 +141,7 @@ async fn probe_entry(
     None
 }
 
-type ProbeResponse = (Client, StatusResponse, Result<MemberListResponse, Error>);
+type ProbeResponse = (Client, Response<StatusResponse>, Result<MemberListResponse, Error>);
 
 async fn probe_all(
     targets: &[MemberEndpoint],
@@ -168,7 +171,11 @@ async fn probe_member(
     Ok((client, status, members))
 }
 
-fn convert_status(member: &str, status: StatusResponse) -> EndpointStatus {
+fn convert_status(member: &str, response: Response<StatusResponse>) -> EndpointStatus {
+    let rebuilt_at = response.metadata().get(corruption::STORE_REBUILT_HEADER);
+    let store_rebuilt_at = rebuilt_at.and_then(|text| Timestamp::from_second(text.to_str().ok()?.parse().ok()?).ok());
+    let status = response.into_inner();
+    let reports = |what| status.errors.iter().any(|error| error.ends_with(what));
     let header = status.header.unwrap_or_default();
     EndpointStatus {
         member: member.to_owned(),
@@ -182,7 +189,9 @@ fn convert_status(member: &str, status: StatusResponse) -> EndpointStatus {
         committed: status.raft_index,
         term: status.raft_term,
         last_entry: None,
-        has_corrupt_store: status.errors.iter().any(|error| error.ends_with("has a corrupt store")),
+        has_corrupt_store: reports(corruption::CORRUPT_STORE),
+        has_corrupt_wal: reports(corruption::CORRUPT_WAL),
+        store_rebuilt_at,
         is_learner: status.is_learner,
         alarms: status.errors.iter().filter_map(|error| Alarm::parse(error)).collect(),
         server: None,

@@ -99,6 +99,11 @@ pub(super) fn server(b: &mut Builder) -> Server {
             .gauge("quorate_server_waiting_voters", "Members added as voters that are still waiting for promotion"),
         last_entry_term: b.gauge("quorate_server_last_entry_term", "Term of the last entry in the Raft log"),
         last_entry_index: b.gauge("quorate_server_last_entry_index", "Index of the last entry in the Raft log"),
+        has_corrupt_wal: b.gauge("quorate_server_has_corrupt_wal", "1 when the member runs with a corrupt WAL"),
+        store_rebuilt_at: b.gauge(
+            "quorate_server_store_rebuilt_timestamp_seconds",
+            "When this process rebuilt a corrupt store from the WAL; 0 if it didn't",
+        ),
         leader_changes: b.counter("etcd_server_leader_changes_seen_total", "Leader changes seen"),
         proposals_committed: b.gauge("etcd_server_proposals_committed_total", "Index of the last committed proposal"),
         proposals_applied: b.gauge("etcd_server_proposals_applied_total", "Index of the last applied proposal"),

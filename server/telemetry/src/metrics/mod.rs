@@ -66,6 +66,9 @@ pub struct Server {
     pub waiting_voters: Gauge,
     pub last_entry_term: Gauge,
     pub last_entry_index: Gauge,
+    pub has_corrupt_wal: Gauge,
+    /// Unix time in seconds, or 0.
+    pub store_rebuilt_at: Gauge,
     pub leader_changes: Counter,
     /// The commit index. A gauge despite its name, as in etcd.
     pub proposals_committed: Gauge,

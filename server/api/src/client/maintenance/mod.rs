@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_config::API_VERSION;
+use quorate_format::corruption;
 use quorate_machine::background;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::alarm_request::AlarmAction;
@@ -102,9 +103,9 @@ impl Service {
     }
 }
 
-/// Returns the errors for `endpoint status`: no leader, pending promotion to voter, a full disk, a corrupt store, and
+/// Returns the errors for `endpoint status`: no leader, pending promotion to voter, a full disk, corruption, and
 /// alarms.
-fn status_errors(member: &Member, leader: u64) -> Vec<String> {
+fn status_errors(member: &Member, metrics: &Metrics, leader: u64) -> Vec<String> {
     let mut errors = Vec::new();
     if leader == 0 {
         errors.push("etcdserver: no leader".to_owned());
@@ -115,8 +116,10 @@ fn status_errors(member: &Member, leader: u64) -> Vec<String> {
         errors.push(format!("memberID:{own_id} no space left on the disk"));
     }
     if member.store().corruption().reason().is_some() {
-        // The operator matches these words.
-        errors.push(format!("memberID:{own_id} has a corrupt store"));
+        errors.push(format!("memberID:{own_id} {}", corruption::CORRUPT_STORE));
+    }
+    if metrics.server.has_corrupt_wal.get() != 0 {
+        errors.push(format!("memberID:{own_id} {}", corruption::CORRUPT_WAL));
     }
     for alarm in member.store().alarms() {
         let kind = pb::AlarmType::try_from(alarm.alarm).unwrap_or(pb::AlarmType::None);
@@ -173,7 +176,7 @@ impl Maintenance for Service {
         let size = self.member.store().size();
         let downgrade = self.member.store().downgrade();
         let header = self.member.header(self.member.store().revision());
-        Ok(Response::new(pb::StatusResponse {
+        let mut response = Response::new(pb::StatusResponse {
             header: Some(header),
             version: API_VERSION.to_owned(),
             db_size: size.total,
@@ -182,7 +185,7 @@ impl Maintenance for Service {
             raft_index: self.member.raft().engine().committed(),
             raft_term: raft.term,
             raft_applied_index: self.member.raft().applied(),
-            errors: status_errors(&self.member, raft.leader),
+            errors: status_errors(&self.member, &self.metrics, raft.leader),
             is_learner: raft.is_learner,
             storage_version: self.member.storage_version().unwrap_or_default(),
             db_size_quota: self.member.limits().quota_bytes.map_or(0, |quota| quota as i64),
@@ -190,7 +193,11 @@ impl Maintenance for Service {
                 enabled: true,
                 target_version: downgrade.target_version,
             })),
-        }))
+        });
+        if let rebuilt_at @ 1.. = self.metrics.server.store_rebuilt_at.get() {
+            response.metadata_mut().insert(corruption::STORE_REBUILT_HEADER, rebuilt_at.into());
+        }
+        Ok(response)
     }
 
     async fn defragment(
