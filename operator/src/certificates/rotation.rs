@@ -9,11 +9,12 @@ use kube::{Client, ResourceExt};
 use rustls::ClientConfig;
 
 use super::contents::{self, CertKind, DesiredSecret, Leaf};
-use super::phases::{self, MemberCheck, RotationStep};
+use super::phases::{self, CurrentContents, MemberCheck, RotationStep, SecretState};
 use super::probe::{self, Probe, ProbeFailure};
 use super::tls_secret::{self, CertAndKey, TlsSecret};
 use super::user::UserCa;
 use super::{check, issue, sites};
+use crate::crd::maintenance::UpdatePhase;
 use crate::crd::status::CertificateStatus;
 use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::EtcdCluster;
@@ -34,6 +35,8 @@ pub(super) const RESTART_TO_TRUST: &str = "quorate.io/restart-to-trust";
 const SECRET_SYNC_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 /// Requeue interval during a rotation.
 const PROBE_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
+/// Requeue interval while a rotation waits for an update.
+const DEFERRED_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 /// Maximum rotation steps per reconcile. A rotation needs fewer.
 const MAX_STEPS: usize = 8;
 
@@ -125,7 +128,7 @@ impl CertReconciler<'_> {
             .collect();
         let of_members = tls_secrets.iter().filter(|(kind, _)| *kind != CertKind::Client);
         let mut causes = Vec::new();
-        if secrets.iter().any(|secret| secret.annotations().contains_key(RESTART_TO_TRUST)) {
+        if restarts_to_trust(secrets) {
             causes.extend(of_members.clone().map(|(_, material)| material.ca_bundle.fingerprints().join(",")));
         }
         certificates.user_ca = UserCa::of(self.cluster, secrets);
@@ -186,7 +189,9 @@ impl CertReconciler<'_> {
             if !self.is_fresh && !matches!(next, RotationStep::Settled | RotationStep::Wait(_)) {
                 return Ok(Some(("certificates are being replaced".to_owned(), PROBE_INTERVAL)));
             }
+            let defers_restart = defers_restart(self.cluster, &states, &tls_secrets, self.now);
             match next {
+                RotationStep::Write(_) if defers_restart && restarts_to_trust(secrets) => return Ok(Some(deferred())),
                 RotationStep::Settled if self.rotate_ca_if_due(secrets).await? => {}
                 RotationStep::Settled => return Ok(None),
                 RotationStep::Write(writes) => {
@@ -207,8 +212,11 @@ impl CertReconciler<'_> {
                         passed = Some(check);
                         continue;
                     }
-                    if check == MemberCheck::TrustsNewCa {
-                        self.restart_refusing_members(secrets, &wanted, &failures, changed).await?;
+                    if defers_restart && is_delivered(changed, self.now) {
+                        return Ok(Some(deferred()));
+                    }
+                    if check == MemberCheck::TrustsNewCa && is_delivered(changed, self.now) {
+                        self.restart_refusing_members(secrets, &wanted, &failures).await?;
                     }
                     return Ok(Some((waiting_message(check, &failures), PROBE_INTERVAL)));
                 }
@@ -274,11 +282,8 @@ impl CertReconciler<'_> {
         secrets: &mut Vec<Secret>,
         wanted: &[DesiredSecret],
         failures: &[ProbeFailure],
-        changed: Option<Timestamp>,
     ) -> Result<(), Error> {
-        let is_delivered = changed.is_some_and(|changed| self.now.duration_since(changed) > SECRET_SYNC_TIMEOUT);
-        let is_known = secrets.iter().any(|secret| secret.annotations().contains_key(RESTART_TO_TRUST));
-        if is_known || !is_delivered || !failures.iter().any(|failure| failure.is_rejection) {
+        if restarts_to_trust(secrets) || !failures.iter().any(|failure| failure.is_rejection) {
             return Ok(());
         }
         let Some(entry) = wanted.iter().find(|entry| entry.kind != CertKind::Client) else { return Ok(()) };
@@ -293,6 +298,39 @@ impl CertReconciler<'_> {
 
 pub(super) fn find<'a>(secrets: &'a [Secret], name: &str) -> Option<&'a Secret> {
     secrets.iter().find(|secret| secret.name_any() == name)
+}
+
+fn restarts_to_trust(secrets: &[Secret]) -> bool {
+    secrets.iter().any(|secret| secret.annotations().contains_key(RESTART_TO_TRUST))
+}
+
+/// Returns whether the kubelet must have delivered the Secrets that changed at this time.
+fn is_delivered(changed: Option<Timestamp>, now: Timestamp) -> bool {
+    changed.is_some_and(|changed| now.duration_since(changed) > SECRET_SYNC_TIMEOUT)
+}
+
+/// Returns whether restarts for a new CA wait for the cluster's update, and so for its maintenance window. They do if
+/// only the operator's own peer CA changes, and no renewal waits behind the rotation.
+fn defers_restart(
+    cluster: &EtcdCluster,
+    states: &[SecretState],
+    current: &BTreeMap<String, TlsSecret>,
+    now: Timestamp,
+) -> bool {
+    let update = cluster.status.as_ref().and_then(|status| status.update.as_ref()?.phase);
+    let can_wait = |state: &SecretState| {
+        let is_settled = |found: &CurrentContents| found.is_desired && found.ca_bundle == state.ca_bundle;
+        state.current.as_ref().is_some_and(|found| state.is_peer || is_settled(found))
+    };
+    update == Some(UpdatePhase::Waiting)
+        && cluster.spec.tls.peer.mode == Mode::Auto
+        && states.iter().all(can_wait)
+        && current.values().all(|secret| secret.not_after.duration_since(now) > contents::RENEW_BEFORE)
+}
+
+fn deferred() -> (String, SignedDuration) {
+    let why = "the members must restart to trust the peers' new CA, which waits for the update in status.update";
+    (why.to_owned(), DEFERRED_INTERVAL)
 }
 
 fn trust_changed_at(secret: &Secret) -> Option<Timestamp> {
@@ -343,4 +381,37 @@ pub fn remaining_client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Option
 fn client_config(material: &TlsSecret) -> Result<Arc<ClientConfig>, String> {
     let CertAndKey { certificate, key } = &material.pair;
     client_tls::config(material.ca_bundle.pem().as_bytes(), certificate.as_bytes(), key.as_bytes()).map(Arc::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::certificates::contents::tests::{as_secret, cluster, new_ca_bundle, now};
+
+    #[test]
+    fn restart_for_the_peer_ca_waits_for_the_update_unless_a_certificate_needs_it() {
+        let (old, new) = (new_ca_bundle(), new_ca_bundle());
+        let leaf = issue::leaf(CertKind::Peer, "a", &[], &issue::ca("a", now()).unwrap(), now()).unwrap();
+        let current = BTreeMap::from([(String::new(), tls_secret::read(&as_secret(&leaf, &old)).unwrap())]);
+        for (phase, client_ca, days, is_deferred) in [
+            ("Waiting", &old, 0, true),
+            ("Running", &old, 0, false),
+            ("Waiting", &new, 0, false),
+            ("Waiting", &old, 61, false),
+        ] {
+            let mut cluster = cluster(json!({}));
+            let update = json!({"id": "", "defaultImage": "", "phase": phase});
+            cluster.status = serde_json::from_value(json!({"update": update})).unwrap();
+            let states = [(true, &new), (false, client_ca)].map(|(is_peer, wanted)| SecretState {
+                secret: String::new(),
+                is_peer,
+                current: Some(CurrentContents { ca_bundle: old.clone(), is_desired: *wanted == old }),
+                ca_bundle: wanted.clone(),
+            });
+            let then = now() + SignedDuration::from_hours(24 * days);
+            assert_eq!(defers_restart(&cluster, &states, &current, then), is_deferred, "{phase} {days}");
+        }
+    }
 }

@@ -12,7 +12,8 @@ use crate::crd::tls::Mode;
 use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired::{auth, name};
 
-/// Annotation on the CA Secret: fingerprint of the last CA that had EtcdUsers. It outlasts a rotation.
+/// Annotation with the fingerprint of the last CA that had EtcdUsers. It outlasts a rotation. The Secrets of the CA and
+/// of the server both have it, because deleting one of them is a way to replace it.
 pub const HAD_USERS: &str = "quorate.io/last-ca-with-users";
 
 /// The last CA that has signed certificates of EtcdUsers. Deleting an EtcdUser doesn't revoke its certificate, which
@@ -29,8 +30,8 @@ pub enum UserCa {
 
 impl UserCa {
     pub fn of(cluster: &EtcdCluster, secrets: &[Secret]) -> Self {
-        let ca = find(secrets, &name::ca_secret(&cluster.name_any())).filter(|_| !auth::is_plaintext(cluster));
-        let Some(fingerprint) = ca.and_then(|ca| ca.annotations().get(HAD_USERS)) else { return Self::None };
+        let marked = markable(cluster, secrets).find_map(|secret| secret.annotations().get(HAD_USERS));
+        let Some(fingerprint) = marked.filter(|_| !auth::is_plaintext(cluster)) else { return Self::None };
         match find(secrets, &name::server_secret(&cluster.name_any())).map(tls_secret::read) {
             Some(Ok(server)) if !server.ca_bundle.fingerprints().contains(fingerprint) => {
                 Self::Replaced(fingerprint.clone())
@@ -40,12 +41,21 @@ impl UserCa {
     }
 }
 
-/// Returns the CA Secret and the value that it needs for [`HAD_USERS`] before it signs, unless it has that value.
-pub fn unrecorded_ca<'a>(cluster: &EtcdCluster, secrets: &'a [Secret]) -> Option<(&'a Secret, String)> {
+fn markable<'a>(cluster: &EtcdCluster, secrets: &'a [Secret]) -> impl Iterator<Item = &'a Secret> + use<'a> {
+    let names = [name::ca_secret(&cluster.name_any()), name::server_secret(&cluster.name_any())];
+    names.into_iter().filter_map(|name| find(secrets, &name))
+}
+
+/// Returns the Secrets that need a new value for [`HAD_USERS`] before the CA signs, each with that value.
+pub fn unmarked_secrets<'a>(cluster: &EtcdCluster, secrets: &'a [Secret]) -> Vec<(&'a Secret, String)> {
     let ca =
-        find(secrets, &name::ca_secret(&cluster.name_any())).filter(|_| cluster.spec.tls.client.mode == Mode::Auto)?;
-    let fingerprint = tls_secret::read(ca).ok()?.ca_bundle.fingerprints().pop()?;
-    (ca.annotations().get(HAD_USERS) != Some(&fingerprint)).then_some((ca, fingerprint))
+        find(secrets, &name::ca_secret(&cluster.name_any())).filter(|_| cluster.spec.tls.client.mode == Mode::Auto);
+    let Some(fingerprint) = ca.and_then(|ca| tls_secret::read(ca).ok()?.ca_bundle.fingerprints().pop()) else {
+        return Vec::new();
+    };
+    let unmarked =
+        markable(cluster, secrets).filter(|secret| secret.annotations().get(HAD_USERS) != Some(&fingerprint));
+    unmarked.map(|secret| (secret, fingerprint.clone())).collect()
 }
 
 pub struct UserIssuer {
@@ -126,6 +136,26 @@ mod tests {
             let files = issuer(ca, client_ca).files(Some(&secret(first.clone())), user, then).unwrap();
             assert_eq!(files[1] == first[1], is_kept, "{user:?} {days}");
         }
+    }
+
+    #[test]
+    fn ca_with_users_stays_known_after_its_secret_is_deleted() {
+        let cluster = super::super::contents::tests::cluster(serde_json::json!({}));
+        let CertAndKey { certificate, key } = issue::ca("a", Timestamp::now()).unwrap();
+        let secrets = [name::ca_secret("a"), name::server_secret("a")].map(|name| {
+            let mut secret =
+                secret([("ca.crt", certificate.clone()), ("tls.crt", certificate.clone()), ("tls.key", key.clone())]);
+            secret.metadata.name = Some(name);
+            secret
+        });
+        assert_eq!(UserCa::of(&cluster, &secrets), UserCa::None);
+        let marked = Vec::from_iter(unmarked_secrets(&cluster, &secrets).into_iter().map(|(secret, fingerprint)| {
+            let mut secret = secret.clone();
+            secret.annotations_mut().insert(HAD_USERS.to_owned(), fingerprint);
+            secret
+        }));
+        assert!(unmarked_secrets(&cluster, &marked).is_empty());
+        assert_eq!(UserCa::of(&cluster, &marked[1..]), UserCa::Trusted);
     }
 
     #[test]

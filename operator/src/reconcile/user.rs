@@ -15,7 +15,7 @@ use serde_json::json;
 use super::auth::random_password;
 use super::{Context, write_status};
 use crate::certificates::issue;
-use crate::certificates::user::{HAD_USERS, UserIssuer, unrecorded_ca};
+use crate::certificates::user::{HAD_USERS, UserIssuer, unmarked_secrets};
 use crate::crd::auth::PASSWORD;
 use crate::crd::condition::{AUTH_READY, READY, Reason};
 use crate::crd::label;
@@ -123,12 +123,12 @@ pub async fn admit(world: &World, context: &Context) -> kube::Result<Users> {
     Ok(Users { admitted: Some(admitted), all })
 }
 
-/// Returns the issuer of the users' certificates, after recording on the CA's Secret that it has signed some.
+/// Returns the issuer of the users' certificates, after recording that the CA has signed some.
 async fn issuer(cluster: &EtcdCluster, secrets: &[Secret], context: &Context) -> kube::Result<Option<UserIssuer>> {
-    if let Some((ca, fingerprint)) = unrecorded_ca(cluster, secrets) {
-        match act::patch_metadata(&context.client, ca, json!({"annotations": {HAD_USERS: fingerprint}})).await {
+    for (secret, fingerprint) in unmarked_secrets(cluster, secrets) {
+        match act::patch_metadata(&context.client, secret, json!({"annotations": {HAD_USERS: fingerprint}})).await {
             Err(error) if act::is_rejection(&error) => {
-                let (name, namespace, why) = (ca.name_any(), ca.namespace(), act::format_error(&error));
+                let (name, namespace, why) = (secret.name_any(), secret.namespace(), act::format_error(&error));
                 tracing::warn!(
                     name,
                     namespace,
