@@ -178,7 +178,7 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
         wanted.remove(label::REQUESTED_STORAGE);
     }
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
-    let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE].iter().all(is_current)
+    let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE, label::STARTED_FROM].iter().all(is_current)
         && !volume.annotations().contains_key(label::SUPERSEDED);
     if volume.owner_references() == owners && is_annotated {
         return Ok(());

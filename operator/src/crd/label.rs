@@ -36,6 +36,8 @@ pub const STOPPED: &str = "quorate.io/stopped-for-its-volume";
 /// Annotation on members' PVCs: UID of the EtcdCluster or EtcdRestore that the data originates from. The retained PVC
 /// of a removed member doesn't have it.
 pub const DATA_OF: &str = "quorate.io/data-of";
+/// Annotation on members' PVCs: hash of the `bootstrap.restore` or `bootstrap.migrate` that their cluster started from.
+pub const STARTED_FROM: &str = "quorate.io/started-from";
 /// Annotation on the retained PVC of a member that was removed from its cluster.
 pub const REMOVED: &str = "quorate.io/member-removed";
 /// Annotation on a retained PVC: a later cluster of the same name has formed without it.

@@ -267,6 +267,8 @@ mod tests {
             (&restore, &none, &formed, true),
             (&restore, &none, &none, false),
             (&none, &auto("a"), &formed, true),
+            (&none, &auto("a"), &none, true),
+            (&restore, &auto("a"), &none, false),
             (&none, &restore, &formed, false),
             (&auto("a"), &auto("b"), &none, true),
             (&auto("a"), &none, &none, false),

@@ -92,8 +92,15 @@ pub fn annotations(cluster: &EtcdCluster, member: &EtcdMember) -> BTreeMap<Strin
         ("argocd.argoproj.io/sync-options", Some("Prune=false".to_owned())),
         (label::DATA_OF, member.spec.incarnation.clone().or_else(|| cluster.uid())),
         (label::REQUESTED_STORAGE, Some(requested_storage::annotation(cluster))),
+        (label::STARTED_FROM, started_from(cluster)),
     ];
     pairs.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
+}
+
+/// Returns the value of the annotation [`label::STARTED_FROM`].
+pub fn started_from(cluster: &EtcdCluster) -> Option<String> {
+    let bootstrap = cluster.spec.bootstrap.as_ref().filter(|one| one.restore.is_some() || one.migrate.is_some())?;
+    Some(crate::digest::short(serde_json::to_string(bootstrap).ok()?))
 }
 
 pub fn pvc(cluster: &EtcdCluster, member: &EtcdMember) -> PersistentVolumeClaim {

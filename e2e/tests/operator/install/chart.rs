@@ -214,6 +214,7 @@ fn cluster_chart_bootstraps_from_store_of_its_schedule() {
     for (bootstrap, is_from_schedule) in [
         ("spec.replicas=3", true),
         ("spec.bootstrap.auto.store.s3.bucket=own", true),
+        ("spec.bootstrap.auto.clusterId=c1", true),
         ("spec.bootstrap.auto.store.s3.bucket=other", false),
         ("spec.bootstrap.restore.backupName=old", false),
     ] {

@@ -92,7 +92,8 @@ fn is_superseded(pvc: &PersistentVolumeClaim) -> bool {
 
 /// Creates the EtcdMember for the next retained PVC, or reports why that isn't possible.
 pub fn next(world: &World) -> Option<Decision> {
-    match select(world, pending_spec(world)?) {
+    let Some(spec) = pending_spec(world) else { return refuse_repeated_bootstrap(world) };
+    match select(world, spec) {
         Ok(pvcs) => {
             let member = pvcs.first()?.labels().get(label::MEMBER)?;
             let etcd_member = desired::member::from_retained_pvc(&world.cluster, member);
@@ -113,6 +114,22 @@ pub fn next(world: &World) -> Option<Decision> {
         }
         Err(_) => None,
     }
+}
+
+/// A manifest keeps its `bootstrap.restore` or `bootstrap.migrate` long after the first start. Applied again, it would
+/// take the clients back to that day, although the PVCs have everything since.
+fn refuse_repeated_bootstrap(world: &World) -> Option<Decision> {
+    let source = desired::volume::started_from(&world.cluster).filter(|_| world.members.is_empty())?;
+    let is_newer = |pvc: &&PersistentVolumeClaim| {
+        !is_superseded(pvc) && pvc.annotations().get(label::STARTED_FROM) == Some(&source)
+    };
+    let newer = Some(names(candidates(world).filter(is_newer))).filter(|names| !names.is_empty())?;
+    let message = format!(
+        "an earlier EtcdCluster has started from the same spec.bootstrap, and its PVCs have newer data: {newer}. To use \
+         them, create this EtcdCluster again without bootstrap. Or discard their data: {}",
+        delete_command(world)
+    );
+    Some(Summary::new(Phase::Invalid, Reason::Restoring, message).waiting())
 }
 
 /// Returns whether some PVCs still lack an EtcdMember. No member starts until all exist, or the operator would find
@@ -307,6 +324,24 @@ mod tests {
             recreate_cluster(&mut sim, Value::Null);
             let Decision { step, summary, .. } = sim.reconcile(Fault::None);
             assert!(step.is_none() && summary.message.contains("start empty: `kubectl delete pvc"), "{summary:?}");
+        }
+    }
+
+    #[test]
+    fn reapplied_manifest_does_not_repeat_its_restore_or_migration_beside_its_pvcs() {
+        let restore = |name| json!({"restore": {"backupName": name}});
+        let migrate = json!({"migrate": {"endpoints": ["http://old.test:2379"]}});
+        for (first, second, waits) in
+            [(restore("a"), restore("a"), true), (migrate.clone(), migrate, true), (restore("a"), restore("b"), false)]
+        {
+            let mut sim = Sim::converged(3);
+            sim.cluster.spec.bootstrap = from_json(first);
+            for (pvc, member) in sim.pvcs.values_mut().zip(sim.etcd_members.values()) {
+                *pvc.annotations_mut() = crate::desired::volume::annotations(&sim.cluster, member);
+            }
+            recreate_cluster(&mut sim, second);
+            let Decision { step, summary, .. } = crate::plan::next(&sim.world());
+            assert_eq!(step.is_none() && summary.message.contains("newer data"), waits, "{summary:?}");
         }
     }
 
