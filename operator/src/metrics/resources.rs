@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster};
+use crate::crd::v1alpha1::{EtcdBackupSchedule, EtcdCluster, EtcdUser};
 use crate::observe::cache::Caches;
 
 /// The caches of all kinds that have a status.
@@ -55,7 +55,7 @@ pub(super) struct StatusGauges {
 
 impl StatusGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("condition", "1 for each condition of each resource", self.conditions.clone());
+        registry.register("condition", "Number of resources with each condition", self.conditions.clone());
         registry.register(
             "cluster_certificate_expiry_timestamp_seconds",
             "Time at which the certificate in a TLS Secret, or its CA, expires",
@@ -116,13 +116,14 @@ impl StatusGauges {
             let labels = ConditionLabels {
                 kind: K::kind(&()).into_owned(),
                 namespace: resource.namespace().unwrap_or_default(),
-                name: resource.name_any(),
+                // The name of an EtcdUser is that of its user, and anybody can read the metrics.
+                name: if K::kind(&()) == EtcdUser::kind(&()) { String::new() } else { resource.name_any() },
                 cluster: plain(cluster),
                 condition: plain(&condition.type_),
                 status: plain(&condition.status),
                 reason: plain(&condition.reason),
             };
-            self.conditions.get_or_create(&labels).set(1);
+            self.conditions.get_or_create(&labels).inc();
         }
     }
 }
@@ -131,4 +132,26 @@ impl StatusGauges {
 /// whole scrape because of one resource.
 pub(super) fn plain(text: &str) -> String {
     text.replace(['"', '\\', '\n'], "")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn users_are_counted_without_their_names() {
+        let (gauges, mut registry, mut text) = (StatusGauges::default(), Registry::default(), String::new());
+        gauges.register(&mut registry);
+        for name in ["shop", "billing"] {
+            let user: EtcdUser =
+                from_value(json!({"metadata": {"name": name}, "spec": {"clusterName": "a", "prefixes": []}})).unwrap();
+            let ready = json!({"type": "Ready", "status": "True", "reason": "", "message": "",
+                "lastTransitionTime": "2027-01-01T00:00:00Z"});
+            gauges.add(&user, "a", Some(&vec![from_value(ready).unwrap()]));
+        }
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        assert!(text.contains("} 2\n") && !text.contains("shop"), "{text}");
+    }
 }
