@@ -26,7 +26,7 @@ pub mod storage;
 pub mod user;
 pub mod warnings;
 
-pub use membership::next;
+pub use membership::{keep_writable, next};
 pub use step::{Decision, Step, Summary};
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ use crate::observe::members::login::{Login, RootPasswords};
 use crate::observe::members::probe::Connections;
 use crate::observe::world::AuthOutcome;
 use crate::observe::{EtcdState, World, named, pod};
+use crate::plan::Decision;
 use crate::plan::auth::{self, Change, DeclaredAccounts};
 use crate::plan::recovery::migrate;
 use crate::{act, digest, plan};
@@ -109,9 +110,16 @@ pub async fn reconcile(
     Ok(outcome)
 }
 
-/// Returns whether to hold back the planned step. It might turn off client TLS while the operator still needs its
-/// certificate: to disable authentication, or because it can't log in by password.
-pub fn blocks_steps(world: &World) -> bool {
+/// Holds back a rolling update that would turn off client TLS while the operator still needs its certificate: to
+/// disable authentication, or because it can't log in by password. Repairs continue.
+pub fn guard_restarts(world: &World, decision: Decision) -> Decision {
+    match decision.summary.reason == Reason::RollingOut && needs_certificate(world) {
+        true => plan::keep_writable(world, decision.without_step()),
+        false => decision,
+    }
+}
+
+fn needs_certificate(world: &World) -> bool {
     let has_tls = || world.members.iter().filter_map(|member| member.pod.as_ref()).any(pod::has_server_certificate);
     world.auth.as_ref().is_some_and(|auth| match world.cluster.spec.auth.enabled {
         true => auth.reason == Reason::NotRoot && is_plaintext(&world.cluster),
@@ -469,6 +477,18 @@ mod tests {
             let is_written = requests.lock().iter().any(|line| line.starts_with("PATCH"));
             assert_eq!((saved.0.as_str(), is_written), (expected, current != Some(expected)), "{login:?}");
         }
+    }
+
+    #[test]
+    fn refusal_to_disable_auth_holds_back_restarts_without_tls_but_no_repair() {
+        use crate::plan::fixture::guards::*;
+        let refused = With(|world| {
+            world.cluster.spec.tls.client.mode = crate::crd::tls::Mode::Disabled;
+            world.auth = Some(AuthOutcome::new(AuthStatus::default(), Reason::AuthRefused, String::new()));
+        });
+        let acts = |world: &World| guard_restarts(world, plan::next(world)).step.is_some();
+        assert_blocked_by(acts, &[NewSpec], &[refused]);
+        assert_allowed_by(acts, &[refused, Down(2), NoPod(2)], &[NoPvc(2)]);
     }
 
     #[tokio::test]

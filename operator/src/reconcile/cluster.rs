@@ -108,7 +108,7 @@ async fn execute(
     } else {
         ensure(&namespace, &world, decision, context).await?
     };
-    let decision = if auth::blocks_steps(&world) { decision.without_step() } else { decision };
+    let decision = auth::guard_restarts(&world, decision);
     world.policy_ready = policy::reconcile(&world, &users, &decision, &connections, context).await;
     report(&world, &decision, context).await?;
     let has_pending_user = user::report(&users, &world, &decision, context).await;

@@ -234,7 +234,24 @@ fn with_view(world: &World, view: &ClusterView) -> Decision {
         // disaster recovery; only continue one that is in progress.
         return quorum_loss::proceed(world).unwrap_or_else(|| lost_quorum(world, view));
     }
-    steps.iter().find_map(|step| step(world, view)).unwrap_or_else(|| steady_state(world, view))
+    keep_writable(world, steps.iter().find_map(|step| step(world, view)).unwrap_or_else(|| steady_state(world, view)))
+}
+
+/// Makes space in a full database instead of waiting. A wait can last until the user acts, as for a lost node, and
+/// these steps need only a quorum.
+pub fn keep_writable(world: &World, decision: Decision) -> Decision {
+    let is_long_wait = decision.step.is_none() && pods::starting(world).next().is_none();
+    let can_act = is_long_wait && !world.cluster.spec.paused && quorum_rules::has_quorum(world);
+    let Some(view) = world.etcd.view().filter(|view| can_act && world.cluster_id() == Some(view.cluster_id)) else {
+        return decision;
+    };
+    let needs_space = volume::is_full(world) || quota::next_quota(world, view).is_some();
+    let growth = || volume::expand(world, view).or_else(|| quota::raise(world, view));
+    let nospace = || {
+        let (alarm, id) = view.alarms().into_iter().find(|(alarm, _)| *alarm == Alarm::NoSpace)?;
+        Some(handle_alarm(world, view, alarm, id)).filter(|decision| decision.step.is_some())
+    };
+    needs_space.then(growth).flatten().or_else(nospace).unwrap_or(decision)
 }
 
 /// Lists what prevents members from running, so that the user can fix it. Members with the same problem share one
@@ -377,7 +394,7 @@ fn report_corruption(world: &World) -> Option<Decision> {
     let corrupt = incident::corrupt_members(world);
     let remedy = match world.cluster.spec.repair.auto {
         _ if corrupt.is_empty() => return None,
-        _ if world.members.len() == 1 => "no other member has the data: restore a backup",
+        _ if world.members.len() == 1 => "no other member has the data: repair it as its log says, or restore a backup",
         Auto::Disabled => "spec.repair.auto is Disabled: set it to DataLoss to have the member replaced",
         Auto::DataLoss | Auto::All => "see docs/operator/failure-modes.md#data-is-lost-or-corrupt",
     };

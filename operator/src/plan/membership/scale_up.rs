@@ -12,7 +12,7 @@ use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
 use crate::desired;
 use crate::desired::backup::origin::{BootstrapSource, MissingSource};
-use crate::observe::{ClusterView, Member, MemberEntry, World, job, pod};
+use crate::observe::{Alarm, ClusterView, Member, MemberEntry, World, job, pod};
 use crate::plan::rollout::rolling_update;
 use crate::plan::step::{Decision, Step, Summary};
 use crate::plan::storage::{deleted_pvc, replacement, volume};
@@ -196,12 +196,7 @@ pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
     if !has_caught_up(view, entry) {
         let what = if entry.name.is_empty() { "start" } else { "catch up" };
         let waiting = scaling_up(format!("waiting for {name} to {what}{}", member.blocked_suffix(world.now))).waiting();
-        // The learner may wait for the user indefinitely, which must not hold up repairs or the growth of volumes.
-        let repair = || {
-            let replacement = replace::mark_failed_member(world, view).filter(|decision| decision.step.is_some());
-            replacement.or_else(|| volume::expand(world, view))
-        };
-        return Some(needs_user(world, member).then(repair).flatten().unwrap_or(waiting));
+        return Some(needs_user(world, member).then(|| despite_learner(world, view)).flatten().unwrap_or(waiting));
     }
     if !quorum_rules::can_promote(view, entry.id) {
         return Some(
@@ -213,6 +208,16 @@ pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
         scaling_up(format!("{name} has caught up and is promoted to voter"))
             .with_step(Step::PromoteLearner { member: name, id: entry.id }),
     )
+}
+
+/// Returns a step that needn't wait for a learner, which may itself wait for the user indefinitely.
+fn despite_learner(world: &World, view: &ClusterView) -> Option<Decision> {
+    // A restart of one of two voters interrupts the service, which only a database that refuses writes justifies.
+    let may_restart = view.voters().count() > 2 || view.alarms().iter().any(|(alarm, _)| *alarm == Alarm::NoSpace);
+    let keeps_data = !world.members.iter().any(Member::would_lose_data);
+    let restart = (may_restart && keeps_data).then(|| rolling_update::next(world, view)).flatten();
+    let decisions = [replace::mark_failed_member(world, view), volume::expand(world, view), restart];
+    decisions.into_iter().flatten().find(|decision| decision.step.is_some())
 }
 
 fn lacks_members(world: &World, view: &ClusterView) -> bool {
@@ -296,5 +301,21 @@ mod tests {
     #[test]
     fn stuck_learner_does_not_hold_up_the_replacement_of_a_voter() {
         assert_allowed_by(plans("Dismiss"), &[Voters(5), Learner(4), Down(4), PodStuck(4), Down(3)], &[NoPvc(3)]);
+    }
+
+    const STUCK_FOURTH: [Fact; 5] = [Voters(4), Learner(3), Down(3), PodStuck(3), Joining(3)];
+
+    #[test]
+    fn stuck_learner_does_not_hold_up_the_growth_of_volumes() {
+        let larger = With(|world| world.cluster.spec.storage.size = from_json(serde_json::json!("100Gi")));
+        assert_allowed_by(plans("GrowVolume"), &STUCK_FOURTH, &[larger]);
+    }
+
+    #[test]
+    fn voters_restart_beside_a_stuck_learner_if_they_keep_serving_or_refuse_writes() {
+        let outdated = With(|world| drop(world.members[1].pod.as_mut().unwrap().metadata.annotations.take()));
+        assert_allowed_by(plans("DeletePod"), &STUCK_FOURTH, &[outdated]);
+        let full = With(|world| status_mut(world, 0).alarms.extend([(1, Alarm::NoSpace)]));
+        assert_allowed_by(plans("DeletePod"), &[Learner(2), Down(2), PodStuck(2), Joining(2), outdated], &[full]);
     }
 }

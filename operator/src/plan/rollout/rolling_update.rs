@@ -34,11 +34,13 @@ fn would_restart_help(world: &World, member: &Member) -> bool {
     volume::needs_restart(member, world.now) || resize::has_failed(world, member) || has_stale_spec(world, member)
 }
 
-/// Returns whether `bootstrap.auto` was edited while the first member waits for its data.
+/// Returns whether `bootstrap.auto` was added or edited while the first member waits for its data.
 fn has_stale_bootstrap(world: &World, member: &Member) -> bool {
     let pod = member.pod.as_ref().filter(|pod| !pod::is_terminating(pod) && world.cluster.formed_id().is_none());
-    let built_from = pod.and_then(|pod| pod.metadata.annotations.as_ref()?.get(label::AUTO_BOOTSTRAP));
-    built_from.is_some_and(|hash| Some(hash) != auto_bootstrap_hash(&world.cluster).as_ref())
+    member.object.spec.begins == Begins::Forming
+        && pod.is_some_and(|pod| {
+            pod.annotations().get(label::AUTO_BOOTSTRAP) != auto_bootstrap_hash(&world.cluster).as_ref()
+        })
 }
 
 /// Returns whether the member must restart now, for a spec change or a volume expansion. If only an operator upgrade
@@ -107,7 +109,7 @@ pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
     // failing sidecar may keep them unready until they are restarted too.
     let is_blocking = |member: &Member| !is_pod_ready(member) && outdated.iter().all(|old| old.name() != member.name());
     let is_unready = |member: &&Member| {
-        let entry = member.entry(&view.entries);
+        let entry = member.entry(&view.entries).filter(|entry| !entry.is_learner);
         member.name() != name && entry.is_some_and(|entry| !view.has_caught_up(entry.id) || is_blocking(member))
     };
     if let Some(other) = world.members.iter().find(is_unready) {

@@ -160,9 +160,10 @@ fn defragment(
         interval_elapsed && view.statuses.get(&entry.id).is_some_and(&need)
     };
     let entry = world.local_voters(view).filter(is_due).min_by_key(|entry| entry.id == view.leader())?;
-    // Wait until all pods are ready, so that only one member is blocked at a time. Also wait for a running backup:
+    // Wait until all voters are ready, so that only one member is blocked at a time. Also wait for a running backup:
     // defragmentation would block the member until the backup has read the whole snapshot.
-    if world.is_backup_running || !world.members.iter().all(|member| member.pod.as_ref().is_some_and(pod::is_ready)) {
+    let is_ready = |voter| world.member_of(voter).and_then(|member| member.pod.as_ref()).is_some_and(pod::is_ready);
+    if world.is_backup_running || !world.local_voters(view).all(is_ready) {
         return None;
     }
     let name = &entry.name;
@@ -189,6 +190,7 @@ mod tests {
 
     use crate::crd::condition::Reason;
     use crate::crd::maintenance::Auto;
+    use crate::crd::repair;
     use crate::crd::status::Phase;
     use crate::desired::flags;
     use crate::observe::{Alarm, World};
@@ -199,6 +201,17 @@ mod tests {
     /// Sets each member's database size and size in use, in MiB. The default quota is 2 GiB.
     fn fill(sim: &mut Sim, size: i64, data: i64) {
         sim.databases = sim.entries.iter().map(|entry| (entry.id, (size << 20, data << 20))).collect();
+    }
+
+    #[test]
+    fn nospace_alarm_is_handled_while_a_member_is_missing() {
+        let alarm = With(|world| status_mut(world, 0).alarms.extend([(1, Alarm::NoSpace)]));
+        assert_allowed_by(
+            plans("ClearAlarm"),
+            &[Down(2), PodStuck(2), Repair(repair::Auto::DataLoss), HourLater],
+            &[alarm],
+        );
+        assert_allowed_by(plans("ClearAlarm"), &[Learner(2), Down(2), PodStuck(2), Joining(2)], &[alarm]);
     }
 
     /// Returns a cluster of three whose databases are full, and the number of steps so far.

@@ -138,6 +138,18 @@ mod tests {
     }
 
     #[test]
+    fn compaction_ends_although_clients_keep_writing() {
+        let mut world = world_with(&[With(|world| status_mut(world, 0).revision = 1_000_000)]);
+        let steps = std::iter::from_fn(|| {
+            let Step::Compact { revision } = compact_older_half(&world, view(&world))? else { return None };
+            world.cluster.status.as_mut().unwrap().maintenance = from_json(json!({"compactedRevision": revision}));
+            status_mut(&mut world, 0).revision += 1000;
+            Some(revision)
+        });
+        assert!((1..20).contains(&steps.take(20).count()));
+    }
+
+    #[test]
     fn operator_compacts_only_if_the_spec_allows_it() {
         let disabled = With(|world| world.cluster.spec.maintenance.auto = Auto::Disabled);
         let kept = With(|world| world.cluster.spec.etcd.auto_compaction = from_json(json!({"retention": "0"})));

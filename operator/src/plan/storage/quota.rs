@@ -119,6 +119,9 @@ mod tests {
             world.members[2].pvc.as_mut().unwrap().status = from_json(json!({"capacity": {"storage": "6Gi"}}));
         });
         assert_blocked_by(has_step(raise), &[filled], &[explicit, small, InMemory]);
+        let fits_pvcs = With(|world| world.cluster.spec.storage.max_size = from_json(json!("8Gi")));
+        let stuck = [filled, fits_pvcs, Learner(2), Down(2), PodStuck(2), Joining(2), HourLater];
+        assert!(plans("RaiseQuota")(&world_with(&stuck)));
     }
 
     /// Returns a new cluster with a PVC of 24 GiB, whose first member has just fetched this much data.

@@ -117,7 +117,7 @@ fn desired_size(world: &World, quota: Option<i64>) -> Quantity {
 }
 
 /// Returns whether a member's disk is full although the last expansion has had time to take effect.
-pub(super) fn is_full(world: &World) -> bool {
+pub fn is_full(world: &World) -> bool {
     let has_alarm = match &world.etcd {
         EtcdState::Available(view) => view.alarms().iter().any(|(alarm, _)| *alarm == Alarm::DiskFull),
         EtcdState::NoMembers | EtcdState::Unavailable(_) => false,
