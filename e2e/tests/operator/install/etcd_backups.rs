@@ -109,6 +109,9 @@ async fn documented_restore_returns_data_from_pvc_and_from_s3() {
     for (value, store) in [("pvc", json!({})), ("s3", s3)] {
         site.write_values(&store);
         site.run("helm upgrade --install db charts/etcd --values values.yaml --wait").await;
+        if value == "pvc" {
+            site.run("helm upgrade db charts/etcd --values values.yaml && helm rollback db 1 --wait").await;
+        }
         site.etcdctl(&format!("put key {value}")).await;
         site.run(take).await;
         site.etcdctl("put key later").await;

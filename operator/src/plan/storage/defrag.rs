@@ -211,7 +211,7 @@ mod tests {
             &[Down(2), PodStuck(2), Repair(repair::Auto::DataLoss), HourLater],
             &[alarm],
         );
-        assert_allowed_by(plans("ClearAlarm"), &[Learner(2), Down(2), PodStuck(2), Joining(2)], &[alarm]);
+        assert_allowed_by(plans("ClearAlarm"), &[Learner(2), Down(2), PodStuck(2), Joining(2), HourLater], &[alarm]);
     }
 
     /// Returns a cluster of three whose databases are full, and the number of steps so far.
