@@ -5,8 +5,11 @@
 //! new requests. A task that calls `yield_now` continues after that check.
 
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
+use futures::task::AtomicWaker;
 use futures::{Stream, StreamExt};
 use tokio::task::yield_now;
 
@@ -31,10 +34,38 @@ pub fn poll_yield<T>(cx: &mut Context<'_>) -> Poll<T> {
     Poll::Pending
 }
 
+/// Lasts until the runtime has run other tasks, however often its own task is woken meanwhile.
+pub(crate) struct Pause(Arc<PauseEnd>);
+
+#[derive(Default)]
+struct PauseEnd {
+    is_reached: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Pause {
+    pub(crate) fn start() -> Self {
+        let end = Arc::<PauseEnd>::default();
+        let _ = poll_yield::<()>(&mut Context::from_waker(&Waker::from(end.clone())));
+        Self(end)
+    }
+
+    pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<()> {
+        self.0.task.register(cx.waker());
+        if self.0.is_reached.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+impl Wake for PauseEnd {
+    fn wake(self: Arc<Self>) {
+        self.is_reached.store(true, Ordering::Release);
+        self.task.wake();
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use futures::stream;
 

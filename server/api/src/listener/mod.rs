@@ -4,12 +4,14 @@
 //! connections without a request. [`drain`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early
 //! response. [`authority`] accepts the invalid `:authority` of old gRPC clients. [`divert`] sends clients to other
 //! members. [`slot`] limits the connections, [`executor`] spawns their tasks, and [`read_yields`] makes them yield.
+//! [`joined_writes`] saves system calls.
 
 pub(crate) mod authority;
 pub(crate) mod divert;
 pub(crate) mod drain;
 mod executor;
 pub(crate) mod first_request;
+mod joined_writes;
 pub(crate) mod linger;
 mod read_yields;
 pub(crate) mod san;
@@ -28,11 +30,12 @@ use authority::LenientAuthority;
 use executor::Executor;
 use first_request::FirstRequestTimeout;
 use futures::future::BoxFuture;
-use http::{Extensions, Request, Response};
+use http::{Extensions, Request, Response, Version};
 use hyper::rt::Executor as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use joined_writes::JoinedWrites;
 use linger::Lingering;
 use quorate_activity::open::Connection;
 use quorate_config::Url;
@@ -410,27 +413,32 @@ impl Server {
             .max_local_error_reset_streams(MAX_ERROR_RESETS)
             .keep_alive_interval(options.keepalive_interval)
             .keep_alive_timeout(options.keepalive_timeout);
+        let stream = JoinedWrites::new(stream);
         let io = TokioIo::new(Metered::new(
             LenientAuthority::new(Lingering::new(FirstRequestTimeout::new(
-                ReadYields::new(stream),
+                ReadYields::new(stream.clone()),
                 FIRST_REQUEST_TIMEOUT,
             ))),
             meter,
         ));
+        let joined = stream.clone();
         let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
+            if request.version() == Version::HTTP_2 {
+                joined.enable();
+            }
             request.extensions_mut().extend(extensions.clone());
             service(request)
         });
         let connection = builder.serve_connection_with_upgrades(io, service);
         tokio::pin!(connection);
         let result = tokio::select! {
-            result = connection.as_mut() => result,
+            result = stream.drive(connection.as_mut()) => result,
             () = stop.cancelled() => {
                 connection.as_mut().graceful_shutdown();
-                connection.await
+                stream.drive(connection).await
             }
         };
-        if let Err(error) = result {
+        if let Err(error) = result.unwrap_or_else(|error| Err(error.into())) {
             tracing::debug!(error = &*error, "a connection ended with an error");
         }
     }

@@ -5,34 +5,18 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, ready};
 
-use futures::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::coop::{YIELD_BYTES, poll_yield};
+use crate::coop::{Pause, YIELD_BYTES};
 
 /// Stream that yields to the runtime after reading [`YIELD_BYTES`] without a pause.
 pub(super) struct ReadYields<S> {
     stream: S,
     read_bytes: usize,
-    pause: Option<Arc<Pause>>,
-}
-
-/// Lasts until the runtime has run other tasks. One `Pending` wouldn't do: hyper reads again after each new request.
-#[derive(Default)]
-struct Pause {
-    is_over: AtomicBool,
-    reader: AtomicWaker,
-}
-
-impl Wake for Pause {
-    fn wake(self: Arc<Self>) {
-        self.is_over.store(true, Ordering::Release);
-        self.reader.wake();
-    }
+    /// One `Pending` wouldn't do: hyper reads again after each new request.
+    pause: Option<Pause>,
 }
 
 impl<S> ReadYields<S> {
@@ -44,15 +28,7 @@ impl<S> ReadYields<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for ReadYields<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.read_bytes >= YIELD_BYTES {
-            let pause = self.pause.get_or_insert_with(|| {
-                let pause = Arc::<Pause>::default();
-                let _ = poll_yield::<()>(&mut Context::from_waker(&Waker::from(pause.clone())));
-                pause
-            });
-            pause.reader.register(cx.waker());
-            if !pause.is_over.load(Ordering::Acquire) {
-                return Poll::Pending;
-            }
+            ready!(self.pause.get_or_insert_with(Pause::start).poll(cx));
             (self.read_bytes, self.pause) = (0, None);
         }
         let before = buf.filled().len();
