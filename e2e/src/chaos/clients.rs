@@ -29,6 +29,7 @@ pub struct Results {
     pub samples: Vec<Sample>,
     pub operations: Vec<Operation>,
     pub deliveries: Vec<Delivery>,
+    pub progress: Vec<Progress>,
     /// Of the guarantees of lists, leases and locks, which the clients check themselves.
     pub violations: Vec<String>,
 }
@@ -39,6 +40,7 @@ enum Record {
     Sample(Sample),
     Operation(Operation),
     Delivery(Delivery),
+    Progress(Progress),
     Violation(String),
 }
 
@@ -68,6 +70,15 @@ pub struct Delivery {
     /// The last revision that the watch had received before, or had lost to a compaction.
     pub after: i64,
     pub event: Event,
+}
+
+/// A progress notification that a watch received.
+#[derive(Debug, Deserialize)]
+pub struct Progress {
+    pub target: String,
+    /// See [`Delivery::after`].
+    pub after: i64,
+    pub revision: i64,
 }
 
 impl Clients {
@@ -144,6 +155,7 @@ async fn read(mut lines: Lines<BufReader<ChildStdout>>, results: Arc<Mutex<Resul
             Ok(Record::Sample(sample)) => results.samples.push(sample),
             Ok(Record::Operation(operation)) => results.operations.push(operation),
             Ok(Record::Delivery(delivery)) => results.deliveries.push(delivery),
+            Ok(Record::Progress(progress)) => results.progress.push(progress),
             Ok(Record::Violation(violation)) => results.violations.push(violation),
             Err(error) => results.violations.push(format!("the clients printed {line}: {error}")),
         }

@@ -4,14 +4,25 @@ use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
-use super::clients::{Delivery, Results};
+use super::clients::{Delivery, Progress, Results};
 use super::cluster::Cluster;
 use crate::Error;
 use crate::history::{self, Committed, HistoryStats};
 
 /// Checks that the operations are strictly serializable, and that all watches agree.
 pub fn check_history(results: &Results) -> Result<HistoryStats, String> {
-    history::check(&results.operations, &merge(&results.deliveries)?).map_err(|violation| violation.to_string())
+    let committed = merge(&results.deliveries)?;
+    results.progress.iter().try_for_each(|progress| check_progress(progress, &committed))?;
+    history::check(&results.operations, &committed).map_err(|violation| violation.to_string())
+}
+
+/// Checks that a progress notification hasn't overtaken an event.
+fn check_progress(Progress { target, after, revision }: &Progress, committed: &Committed) -> Result<(), String> {
+    let next = committed.events.get(committed.events.partition_point(|event| event.revision <= *after));
+    match next.filter(|event| event.revision <= *revision) {
+        Some(event) => Err(format!("the watch through {target} got progress to revision {revision} before {event:?}")),
+        None => Ok(()),
+    }
 }
 
 /// Returns the events of all watches, unless one has skipped, repeated or changed an event.
@@ -80,6 +91,14 @@ mod tests {
         for skipped_repeated_or_changed in [delivery(0, 5, "b"), delivery(5, 5, "b"), delivery(2, 5, "c")] {
             assert!(merged(skipped_repeated_or_changed).is_err());
         }
+    }
+
+    #[test]
+    fn progress_must_not_overtake_an_event() {
+        let committed = merge(&[delivery(0, 2, "a"), delivery(2, 5, "b")]).unwrap();
+        let is_valid =
+            |(after, revision)| check_progress(&Progress { target: "m0".into(), after, revision }, &committed).is_ok();
+        assert_eq!([(2, 4), (5, 9), (2, 5), (0, 4)].map(is_valid), [true, true, false, false]);
     }
 
     #[test]

@@ -15,7 +15,6 @@ use super::error::{Error, RequestError};
 use super::integrity::checksums::Checksum;
 use super::integrity::terms::TermHistory;
 use super::kv::index::Index;
-use super::kv::revision_blocks;
 use super::lease::Leases;
 use super::policy::{Format, Policy, fence, quotas::Quotas, strip_fence};
 use super::size::{self, Size};
@@ -25,8 +24,6 @@ use super::size::{self, Size};
 pub(super) struct State {
     pub backend: Arc<dyn Backend>,
     pub index: Index,
-    /// Derived from the rows, so a snapshot replaces it too.
-    pub revision_blocks: Arc<revision_blocks::Cache>,
     /// Revision of the last write. An empty store is at revision 1, as in etcd.
     pub revision: i64,
     /// Reads below this revision are rejected. [`NEVER_COMPACTED`] before the first compaction.
@@ -82,7 +79,6 @@ impl State {
         Self {
             backend,
             index: Index::new(),
-            revision_blocks: Arc::default(),
             revision: 1,
             compacted: NEVER_COMPACTED,
             compacted_before: None,

@@ -361,6 +361,25 @@ async fn namespace_restricts_clients_to_its_prefix() {
 }
 
 #[tokio::test]
+async fn cache_gets_progress_after_reading_its_prefix_also_through_proxy() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let proxy = Proxy::start(&cluster, &cluster.endpoints(), &["--namespace=tenant/"]).await;
+    for mut client in [cluster.client().await.unwrap(), proxy.client().await] {
+        let options = WatchOptions::new().with_prefix().with_progress_notify();
+        let mut watch = open_watch(&mut client, "/registry/pods/", Some(options)).await;
+        watch.request_progress().await.unwrap();
+        watch.message().await.unwrap();
+        // More rounds than could follow that request: at most one every 4 ms, for 110 ms.
+        for _ in 0..50 {
+            client.put("/registry/leases/a", "", None).await.unwrap();
+            let revision = client.get("/registry/pods", None).await.unwrap().header().unwrap().revision();
+            let progress = tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await.unwrap().unwrap().unwrap();
+            assert_eq!(progress.header().unwrap().revision(), revision);
+        }
+    }
+}
+
+#[tokio::test]
 async fn proxy_auto_syncs_endpoints_and_lists_registered_proxies() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let arguments = ["--endpoints-auto-sync-interval=200ms", "--resolver-prefix=/proxies", "--resolver-ttl=5"];

@@ -90,12 +90,18 @@ func (h *history) read(ctx context.Context, kv clientv3.KV) error {
 	})
 }
 
-// watch prints all events, and resumes after any error.
+// watch prints all events and progress notifications, and resumes after any error.
 func (h *history) watch(target string, client *clientv3.Client, received *maximum) {
 	for ; ; time.Sleep(probeInterval) {
 		ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(context.Background()))
-		responses := client.Watch(ctx, historyPrefix, clientv3.WithPrefix(), clientv3.WithRev(received.Load()+1))
+		from := clientv3.WithRev(received.Load() + 1)
+		responses := client.Watch(ctx, historyPrefix, clientv3.WithPrefix(), from, clientv3.WithProgressNotify())
+		go awaitProgress(ctx, client)
 		for response := range responses {
+			if response.IsProgressNotify() {
+				progress := object{"target": target, "after": received.Load(), "revision": response.Header.Revision}
+				emit(object{"Progress": progress})
+			}
 			received.raise(response.CompactRevision - 1)
 			for _, event := range response.Events {
 				change := object{"revision": event.Kv.ModRevision, "key": string(event.Kv.Key)}
@@ -112,6 +118,16 @@ func (h *history) watch(target string, client *clientv3.Client, received *maximu
 		ctx, cancel = context.WithTimeout(context.Background(), time.Second)
 		_, _ = client.Get(ctx, endKey, clientv3.WithSerializable())
 		cancel()
+	}
+}
+
+// awaitProgress acts like the cache of Kubernetes' API server, which reads its prefix and then requests progress.
+func awaitProgress(ctx context.Context, client *clientv3.Client) {
+	for sleep(ctx, 500*time.Millisecond) == nil {
+		read, cancel := context.WithTimeout(ctx, time.Second)
+		_, _ = client.Get(read, historyPrefix)
+		cancel()
+		_ = client.RequestProgress(ctx)
 	}
 }
 

@@ -19,9 +19,11 @@ use tonic::Status;
 use super::auth::{Authenticator, Credentials};
 use super::hook::Hook;
 use super::kv::guard;
+use super::kv::large::RecentSizes;
 use super::kv::quota::{self, NoSpace};
 use super::kv::read_limiter::ReadLimiter;
 use super::policy::exemption;
+use super::watch::Reads;
 use crate::memory::{Budget, Memory};
 use crate::status;
 
@@ -43,6 +45,8 @@ struct Inner {
     streamed_reads: ReadLimiter,
     page_reads: ReadLimiter,
     estimates: ReadLimiter,
+    recent_sizes: RecentSizes,
+    watched_reads: Arc<Reads>,
     memory: Arc<Memory>,
     hook: Hook,
     diverts: watch::Sender<bool>,
@@ -106,6 +110,8 @@ impl Member {
             streamed_reads: ReadLimiter::streamed(limits.memory),
             page_reads: ReadLimiter::streamed(limits.memory),
             estimates: ReadLimiter::state(),
+            recent_sizes: RecentSizes::default(),
+            watched_reads: Arc::default(),
             memory: Memory::new(limits.memory),
             hook,
             diverts,
@@ -118,6 +124,14 @@ impl Member {
 
     pub fn store(&self) -> &Store {
         &self.0.store
+    }
+
+    pub(super) fn recent_sizes(&self) -> &RecentSizes {
+        &self.0.recent_sizes
+    }
+
+    pub(super) fn watched_reads(&self) -> &Arc<Reads> {
+        &self.0.watched_reads
     }
 
     /// Reads the store's in-memory state on a blocking thread, because a slow write may hold its lock.

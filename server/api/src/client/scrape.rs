@@ -35,7 +35,7 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
 
         member.memory().report(&metrics.memory);
         let hub = member.store().watch();
-        metrics.memory.set_used("recent_events", hub.ring_bytes());
+        metrics.memory.set_used("recent_events", hub.ring_bytes() + hub.cached_bytes());
         metrics.memory.set_used("watch_responses", hub.reserved_bytes());
         metrics.memory.set_waiting("watch_responses", hub.waiting_streams());
 

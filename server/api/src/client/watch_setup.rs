@@ -113,6 +113,7 @@ pub fn watch_service(config: &Config, member: &Member, stop: CancellationToken) 
         progress_interval: config.watch_progress_notify_interval,
         max_request_bytes: config.max_request_bytes,
         no_leader_timeout: 3 * config.election_timeout,
+        reads: member.watched_reads().clone(),
     };
     Service::new(
         member.store().watch().clone(),

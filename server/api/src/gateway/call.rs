@@ -22,7 +22,7 @@ use super::responses::{ErrorFormat, Line};
 use super::route::Route;
 use crate::client::{InProcess, Services};
 use crate::listener::Remote;
-use crate::memory::{Charge, charged};
+use crate::memory::{Charge, charged, charged_for};
 use crate::status;
 
 pub type Lines = Pin<Box<dyn Stream<Item = Line> + Send>>;
@@ -41,7 +41,10 @@ pub enum ResponseBody {
 impl ResponseBody {
     /// Makes a stream hold the charge for its `rpc`, and charge its data.
     pub fn charge_stream(self, rpc: Option<Charge>) -> Self {
-        let charge = move |data| charged(data, rpc.as_ref().map(Charge::account), None);
+        let charge = move |data| match &rpc {
+            Some(rpc) => charged_for(rpc, data, None),
+            None => data,
+        };
         match self {
             Self::Lines(lines) => Self::Lines(lines.map(move |line| Line { text: charge(line.text), ..line }).boxed()),
             Self::Message(JsonBody::Chunked(chunks)) => Self::Message(JsonBody::Chunked(chunks.map_ok(charge).boxed())),

@@ -33,7 +33,7 @@ static REFUSAL_WARNINGS: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
 #[derive(Clone, Copy)]
 pub(crate) enum Part {
-    /// Includes streaming RPCs.
+    /// Includes streaming RPCs and their unsent data.
     Connections,
     Requests,
     Responses,
@@ -92,6 +92,11 @@ pub(crate) struct Charge {
 impl Charge {
     pub fn account(&self) -> &Arc<Account> {
         &self.account
+    }
+
+    /// Returns whether [`Account::charge_rpc`] has made this charge for a streaming RPC.
+    pub(super) fn is_for_stream(&self) -> bool {
+        matches!(self.part, Part::Connections)
     }
 }
 

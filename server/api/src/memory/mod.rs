@@ -21,7 +21,7 @@ pub(crate) use account::{Charge, Part};
 pub(crate) use pool::{Pool, Reservation};
 use quorate_telemetry::metrics::{self, set_counter};
 pub(crate) use request::{Admission, Encoding, Gate};
-pub(crate) use response::{charged, charged_body};
+pub(crate) use response::{charged, charged_body, charged_for};
 
 /// Bounds the number of series.
 const MAX_REPORTED_CLIENTS: usize = 10;
@@ -44,6 +44,7 @@ pub struct Memory {
     /// For the responses that `buffered` has no room for.
     pub(crate) streamed: Pool,
     accounts: account::Accounts,
+    shared_charges: response::SharedCharges,
     budget_bytes: AtomicUsize,
     limit_bytes: AtomicUsize,
     refused_requests: AtomicU64,

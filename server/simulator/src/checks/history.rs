@@ -26,11 +26,14 @@ pub struct Change {
 
 impl Change {
     pub fn from_event(event: &Event) -> Result<Self, String> {
-        let pair = match event.kind {
-            Kind::Put => Some(KeyValue::decode(event.kv.clone()).map_err(|error| error.to_string())?),
-            Kind::Delete => None,
-        };
-        Ok(Self { key: event.key.clone(), pair })
+        let pair = (event.kind == Kind::Put).then(|| Self::decode(event.kind, &event.kv)).transpose()?;
+        Ok(Self { key: event.key.clone(), pair: pair.and_then(|change| change.pair) })
+    }
+
+    /// Decodes an event as a client gets it.
+    pub fn decode(kind: Kind, kv: &Bytes) -> Result<Self, String> {
+        let pair = KeyValue::decode(kv.clone()).map_err(|error| error.to_string())?;
+        Ok(Self { key: pair.key.clone(), pair: (kind == Kind::Put).then_some(pair) })
     }
 }
 

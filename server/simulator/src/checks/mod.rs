@@ -8,7 +8,8 @@ mod quotas;
 
 use std::collections::BTreeMap;
 
-use quorate_store::watch::History as _;
+use quorate_store::kv::revision::Revision;
+use quorate_store::watch::{Filters, Frame, History as _, Limit, Query, Range};
 use quorate_store::{Checksum, Store};
 
 use crate::Id;
@@ -93,7 +94,7 @@ impl Checks {
         if after == through {
             return Ok(());
         }
-        let frames = store.events(after + 1, through, usize::MAX, &|_| true).map_err(|error| error.to_string())?;
+        let frames = read_frames(store, after + 1, through)?;
         // A member may apply and compact a revision in the same step, which removes some of its changes.
         let after = after.max(store.compact_revision()).min(through);
         let (compacted, complete): (Vec<_>, Vec<_>) = frames.iter().partition(|frame| frame.revision <= after);
@@ -122,4 +123,17 @@ impl Checks {
         self.checksums.extend(store.checksum().map(|sum| (sum.index, sum)));
         Ok(())
     }
+}
+
+fn read_frames(store: &Store, from: i64, to: i64) -> Result<Vec<Frame>, String> {
+    let range = Range::Span { start: Default::default(), end: None };
+    let query = Query { range, filters: Filters::default(), prev_kv: false };
+    let events = store.events(&query, Revision::new(from, 0), to, Limit::NONE).map_err(|error| error.to_string())?;
+    let revisions = events.list.chunk_by(|(one, _), (next, _)| one.main == next.main);
+    let frames = revisions.map(|events| Frame {
+        revision: events[0].0.main,
+        gap: None,
+        events: events.iter().map(|(_, event)| event.clone()).collect(),
+    });
+    Ok(frames.collect())
 }

@@ -74,8 +74,6 @@ impl recovery::Host for Host {
             ring_bytes: 4 << 10,
             max_watchers: 1000,
             max_watchers_per_stream: 100,
-            history_readers: 2,
-            chunk_bytes: 1 << 10,
             batch_bytes: 1 << (kernel::random() % 12),
             large_bytes: 256 << (kernel::random() % 12),
             watched_bytes: 256 << (kernel::random() % 4),

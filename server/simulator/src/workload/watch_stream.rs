@@ -53,6 +53,10 @@ pub async fn serve(
     // Maps the cursor's watch IDs to the client-side IDs.
     let mut watches = BTreeMap::new();
     loop {
+        // As after a read of each watcher's prefix, and then a progress request.
+        for (id, watch) in &watches {
+            cursor.report_progress(*id, true).into_iter().for_each(|at| notify(*watch, Notification::Progress(at)));
+        }
         if let Some(revision) = cursor.progress() {
             watches.values().for_each(|watch| notify(*watch, Notification::Progress(revision)));
         }
@@ -109,15 +113,9 @@ fn handle_request(
 ) {
     match request {
         Request::Create { watch, range, start_revision } => {
-            let interest = WatchSpec {
-                range,
-                start_revision,
-                filters: Filters::default(),
-                prev_kv: false,
-                fragment: false,
-                progress_notify: false,
-            };
-            match cursor.watch(0, interest) {
+            let spec =
+                WatchSpec { range, start_revision, filters: Filters::default(), prev_kv: false, fragment: false };
+            match cursor.watch(0, spec) {
                 Ok(created) => {
                     watches.insert(created.watch_id, watch);
                     notify(watch, Notification::Created(created.revision));
@@ -141,7 +139,7 @@ fn handle_request(
 fn to_notification(batch: WatchBatch) -> (i64, Notification) {
     match batch {
         WatchBatch::Events { watch_id, events, .. } => {
-            let changes = events.iter().map(|event| Ok((event.revision(), Change::from_event(event.event())?)));
+            let changes = events.iter().map(|event| Ok((event.revision, Change::decode(event.kind, &event.kv)?)));
             (watch_id, changes.collect::<Result<_, String>>().map_or_else(Notification::Failed, Notification::Changes))
         }
         WatchBatch::Compacted { watch_id, compact_revision } => (watch_id, Notification::Compacted(compact_revision)),

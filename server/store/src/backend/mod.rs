@@ -161,6 +161,18 @@ pub(crate) fn try_scan<E: From<Error>>(
 
 /// Storage for rows. Reads through [`View`] see the latest writes.
 pub trait Backend: View {
+    /// Like [`View::scan`], for a caller that expects to stop after `expected_bytes`.
+    fn scan_part(
+        &self,
+        family: Family,
+        from: &[u8],
+        to: Option<&[u8]>,
+        _expected_bytes: usize,
+        each: &mut RowVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.scan(family, from, to, each)
+    }
+
     /// Returns a view of the current rows. Later writes don't change it.
     fn snapshot(&self) -> Box<dyn View + '_>;
 

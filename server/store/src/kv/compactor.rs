@@ -333,7 +333,7 @@ impl CompactionJob {
         let mut scanned = Vec::with_capacity(limit.min(4096));
         // Bounds compare as unsigned, so this also follows the highest revision.
         let end = RowKey::bound(self.target.wrapping_add(1));
-        history::scan(&*self.backend, &self.from, &end, |row, pair, encoded| {
+        history::scan(&*self.backend, &self.from, &end, usize::MAX, |row, pair, encoded| {
             if let Some(span) = &mut self.span {
                 span.add(row.as_bytes(), encoded);
             }

@@ -8,7 +8,6 @@ pub mod index;
 mod pages;
 pub(crate) mod read;
 pub(crate) mod reclaimable;
-pub(crate) mod revision_blocks;
 mod revision_times;
 pub mod row;
 mod span;

@@ -1,24 +1,23 @@
 //! One client's watch stream: its watchers and their progress.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_machine::mark;
-
-use super::catch_up::HistoryChunk;
-use super::inbox::{Inbox, RevisionSpan};
-use super::large::{LargeRevision, Reservation};
+use super::budget::Reservation;
+use super::inbox::{Inbox, RevisionSpan, Unread};
+use super::lagging::{Job, Lagging, LargeFrame};
 use super::matcher::Matcher;
 use super::needed::NONE;
+use super::step_size::StepSize;
 use super::watcher::Watcher;
-use super::{Error, Frame, History, Hub, Range, WatchBatch, WatchSpec};
+use super::{Error, History, Hub, Range, WatchBatch, WatchSpec};
 
 /// One client's watch stream and its position in the published revisions. It is owned by the task that serves the
 /// stream. Only the `async` methods can take long.
 ///
-/// The cursor reads new events from the [`Hub`]'s ring buffer and delivers them to its watchers. A watcher that needs
-/// older revisions is unsynced: it reads history until it reaches `position`. One task alternates between both, so no
+/// The cursor reads new events from the [`Hub`]'s ring buffer and delivers them to its synced watchers. A watcher that
+/// needs older revisions lags: it reads history until it reaches `position`. One task alternates between both, so no
 /// revision is lost or repeated when a watcher catches up.
 pub struct Cursor {
     pub(super) hub: Hub,
@@ -26,31 +25,25 @@ pub struct Cursor {
     slot: u32,
     inbox: Arc<Inbox>,
     pub(super) watchers: HashMap<i64, Watcher>,
-    /// Shared only with a history read in progress.
+    /// Shared only while another thread matches a large frame.
     pub(super) matcher: Arc<Matcher<i64>>,
     next_id: i64,
     /// Synced watchers have received all events up to this revision.
     pub(super) position: i64,
     /// Revisions after `position` that may have events for this stream.
-    unread: Option<RevisionSpan>,
+    pub(super) unread: Unread,
     /// The newest published revision that this stream knows of. Once it has no unread events, its `position` advances
     /// to this revision.
-    head: i64,
-    /// IDs of the lagging watchers, in the order in which they are served. May also contain IDs of watchers that were
-    /// cancelled or have caught up.
-    pub(super) unsynced: VecDeque<i64>,
-    pub(super) unsynced_count: usize,
-    /// No lagging watcher needs an earlier revision.
-    unsynced_from: i64,
-    /// The steps since `unsynced_from` was exact.
-    unscanned_steps: usize,
-    /// History that was read but isn't delivered yet.
-    pub(super) chunk: Option<HistoryChunk>,
-    /// IDs of the watchers with pending deliveries.
+    pub(super) head: i64,
+    /// IDs of the watchers with pending events.
     pub(super) dirty: Vec<i64>,
-    pub(super) large: Option<LargeRevision>,
-    /// The newest large revision that any watcher has received. It can be after `position`.
-    pub(super) last_large_revision: i64,
+    pub(super) lagging: Lagging,
+    /// Whether the lagging watchers get the next step, even if the synced ones have events.
+    is_turn_of_lagging: bool,
+    pub(super) large: Option<LargeFrame>,
+    /// The rest of a revision that is being sent in fragments.
+    pub(super) continued: Option<Job>,
+    pub(super) step_size: StepSize,
     /// Memory of the last response. The next call of [`Cursor::advance`] frees it.
     pub(super) reservation: Option<Reservation>,
     pub(super) copies: usize,
@@ -77,11 +70,6 @@ pub enum CreateError {
     MemberFull { limit: usize },
 }
 
-/// Maximum number of revisions delivered in one step, so that the stream's task can do other work in between.
-pub(super) const STEP_FRAMES: usize = 1000;
-/// On average, a step visits this many watchers to find the one that lags most.
-const SCANNED_WATCHERS_PER_STEP: usize = 256;
-
 impl Cursor {
     pub fn new(hub: &Hub, history: Arc<dyn History>) -> Self {
         let (slot, inbox, revision) = hub.open();
@@ -94,16 +82,14 @@ impl Cursor {
             matcher: Arc::default(),
             next_id: 0,
             position: revision,
-            unread: None,
+            unread: Unread::default(),
             head: revision,
-            unsynced: VecDeque::new(),
-            unsynced_count: 0,
-            unsynced_from: NONE,
-            unscanned_steps: 0,
-            chunk: None,
             dirty: Vec::new(),
+            lagging: Lagging::default(),
+            is_turn_of_lagging: false,
             large: None,
-            last_large_revision: 0,
+            continued: None,
+            step_size: StepSize::new(),
             reservation: None,
             copies: 1,
             is_root: false,
@@ -125,70 +111,61 @@ impl Cursor {
         self.admit()?;
         let watch_id = if id == 0 { self.allocate_id() } else { id };
         Arc::make_mut(&mut self.matcher).insert(&spec.range, watch_id);
-        // It may lack the events of this range.
-        self.chunk = None;
-        let (subscription, revision) = self.hub.subscribe(self.slot, &spec.range);
-        let start = spec.start_revision;
-        let next_revision = if start == 0 { revision + 1 } else { start };
-        let unsynced = next_revision <= revision
-            && (next_revision <= self.position || next_revision < self.history.compact_revision());
+        let (subscription, revision) = self.hub.subscribe(self.slot, &spec);
+        let start = if spec.start_revision == 0 { revision + 1 } else { spec.start_revision };
+        // After a restart of the member, all watchers resume in the past, but most have missed nothing.
+        let next_revision = if start > revision { start } else { self.history.next_change(&spec.range, start) };
+        let passed = self.large.as_ref().map_or(self.position, LargeFrame::revision);
+        let is_lagging =
+            next_revision <= revision && (next_revision <= passed || next_revision < self.history.compact_revision());
         // Revisions up to `revision` were published before this watcher subscribed, so the stream wasn't notified of
         // their events for it. Mark the ones that the stream hasn't passed yet as unread. A lagging watcher needs this
         // too, because it may become synced before the stream reads them.
         let first = next_revision.max(self.position + 1);
         if first <= revision {
-            self.unread = Some(RevisionSpan { first, last: revision }.join(self.unread));
+            self.unread.add(RevisionSpan { first, last: revision });
         }
         self.head = self.head.max(revision);
-        let revision = self.before_next_event(&spec.range, next_revision, revision);
         self.watchers.insert(watch_id, Watcher::new(spec, subscription, next_revision));
-        if unsynced {
-            self.mark_unsynced(watch_id, next_revision);
+        if is_lagging {
+            self.fall_behind(watch_id, next_revision);
         }
         self.report_backlog(0, 0);
-        Ok(CreatedWatcher { watch_id, revision })
+        Ok(CreatedWatcher { watch_id, revision: header_before(next_revision, revision) })
     }
 
     /// Removes a watcher. Returns the revision up to which it has all events, or `None` if no watcher has this ID.
     pub fn cancel(&mut self, id: i64) -> Option<i64> {
+        self.pull();
+        self.remove(id)
+    }
+
+    /// Like [`Cursor::cancel`], within a step, which relies on the position.
+    pub(super) fn remove(&mut self, id: i64) -> Option<i64> {
         let watcher = self.watchers.remove(&id)?;
-        if let Some(large) = &mut self.large {
-            large.waiting.remove(&id);
-        }
-        let passed = if watcher.unsynced { 0 } else { self.position() };
-        let revision = self.before_next_event(&watcher.spec.range, watcher.next_revision.max(passed + 1), self.head);
-        if watcher.unsynced {
-            self.adjust_unsynced_count(-1);
-            if self.unsynced.len() > 2 * self.unsynced_count + 64 {
-                self.unsynced.retain(|id| self.watchers.get(id).is_some_and(|watcher| watcher.unsynced));
-            }
-        }
-        if Arc::make_mut(&mut self.matcher).remove(&watcher.spec.range, id) {
-            self.hub.unsubscribe(self.slot, &watcher.spec.range);
+        let Watcher { spec: WatchSpec { range, .. }, is_lagging, next_revision, .. } = &watcher;
+        let from = if *is_lagging { *next_revision } else { (self.position + 1).max(*next_revision) };
+        let next = if from > self.head { from } else { self.history.next_change(range, from) };
+        self.stop_lagging(id);
+        self.finish_large(id);
+        if Arc::make_mut(&mut self.matcher).remove(range, id) {
+            self.hub.unsubscribe(self.slot, range);
         }
         self.hub.counters().watchers.fetch_sub(1, Ordering::Relaxed);
         self.report_backlog(0, 0);
-        Some(revision)
-    }
-
-    pub(super) fn cancel_compacted(&mut self, watch_id: i64, compact_revision: i64) -> WatchBatch {
-        self.cancel(watch_id);
-        WatchBatch::Compacted { watch_id, compact_revision }
-    }
-
-    /// Returns a revision up to `newest` that precedes all events of the range from revision `from` on.
-    fn before_next_event(&self, range: &Range, from: i64, newest: i64) -> i64 {
-        // Revision 1 has no events, and clients take 0 for the current revision.
-        if from > newest { newest } else { (self.history.next_change(range, from) - 1).max(1).min(newest) }
+        Some(header_before(next, self.head))
     }
 
     /// Returns true if [`Cursor::advance`] may have something to do.
     pub fn has_work(&self) -> bool {
-        self.unread.is_some()
-            || self.unsynced_count > 0
-            || self.large.is_some()
+        self.has_backlog()
             || self.reservation.is_some()
-            || self.inbox.has_unread()
+            || self.step_size.reservation.is_some()
+            || self.inbox.first_unread() != NONE
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.unread.first().is_some() || !self.lagging.ids.is_empty()
     }
 
     /// Waits until the hub publishes an event for this stream. May also return without one.
@@ -196,32 +173,44 @@ impl Cursor {
         self.inbox.woken().await;
     }
 
-    /// Delivers a bounded batch of new events, and one chunk of history to lagging watchers. Not cancel-safe: if the
-    /// future is dropped early, the cursor must be dropped too. The caller must have sent the previous batches.
+    /// Takes one step, which delivers a bounded amount of events. Not cancel-safe: if the future is dropped early, the
+    /// cursor must be dropped too. The caller must have sent the previous batches.
     pub async fn advance(&mut self) -> Result<Vec<WatchBatch>, Error> {
-        self.reservation = None;
-        if let Some(mut large) = self.large.take().filter(|large| !large.waiting.is_empty()) {
-            // The box keeps this rare step out of every stream's future.
-            let batch = Box::pin(self.deliver_large(&mut large)).await?;
-            self.large = Some(large);
-            return Ok(Vec::from_iter(batch));
-        }
-        let mut batches = Vec::new();
+        (self.reservation, self.step_size.reservation) = (None, None);
         self.pull();
-        if self.unread.is_some() {
-            self.read_ring().await?;
-            self.flush_pending(None, &mut batches);
+        if !self.has_backlog() {
+            return Ok(Vec::new());
         }
+        let step_bytes = self.step_size.start(&self.hub, self.copies);
+        let jobs = self.continued.take().map(|job| Arc::from([job])).or_else(|| self.large_jobs());
+        let serves_lagging = !self.lagging.ids.is_empty() && (self.is_turn_of_lagging || self.unread.first().is_none());
+        // The boxes keep the rare steps out of every stream's future.
+        let batches = match jobs {
+            Some(jobs) => Box::pin(self.serve(jobs, step_bytes)).await?,
+            None if serves_lagging => Box::pin(self.serve_lagging(step_bytes)).await?,
+            None => self.serve_synced(step_bytes).await?,
+        };
+        self.is_turn_of_lagging = !serves_lagging;
+        self.step_size.finish(self.has_backlog());
         let events = |batch: &WatchBatch| if let WatchBatch::Events { events, .. } = batch { events.len() } else { 0 };
-        let delivered = batches.iter().map(events).sum();
-        // A reservation covers only one batch.
-        if self.unsynced_count > 0 && self.large.is_none() && self.reservation.is_none() {
-            self.catch_up(&mut batches).await?;
-            self.update_unsynced_from();
-        }
-        self.report_backlog(0, delivered);
+        self.report_backlog(0, if serves_lagging { 0 } else { batches.iter().map(events).sum() });
         debug_assert!(self.dirty.is_empty(), "a step returns every event that it has queued");
         Ok(batches)
+    }
+
+    /// Reserves memory for this step's responses, unless that would mean waiting.
+    pub(super) fn try_reserve(&mut self, bytes: usize) -> bool {
+        let budget = self.hub.budget();
+        self.reservation = self.reservation.take().or_else(|| budget.try_reserve(bytes.min(budget.total_bytes())));
+        self.reservation.is_some()
+    }
+
+    pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
+        // Streams that kept memory while they wait could wait for each other.
+        self.step_size.reservation = None;
+        let budget = self.hub.budget();
+        self.reservation = Some(budget.reserve(bytes.min(budget.total_bytes())).await.ok_or(Error::NoMemory)?);
+        Ok(())
     }
 
     /// Returns the revision up to which all events were delivered, except to lagging watchers.
@@ -230,30 +219,34 @@ impl Cursor {
         self.position
     }
 
-    /// Returns the revision up to which every watcher of the stream has received all events. `None` if the stream has
-    /// no watchers, or if a watcher lags or starts at a future revision.
+    /// Returns the revision for a progress response, up to which every watcher of the stream has received all events.
+    /// `None` if the stream has no watchers, or if a watcher lags or starts at a future revision.
     pub fn progress(&mut self) -> Option<i64> {
         let position = self.position();
-        let current = self.unsynced_count == 0
-            && position >= self.last_large_revision
-            && !self.watchers.is_empty()
-            && self.watchers.values().all(|watcher| watcher.spec.start_revision <= position);
-        current.then_some(position)
+        let is_current = |watcher| self.is_current(watcher);
+        (!self.watchers.is_empty() && self.watchers.values().all(is_current)).then_some(())?;
+        self.watchers.values_mut().for_each(|watcher| watcher.reported = position);
+        Some(position)
     }
 
-    /// Returns the IDs of the watchers that should get a progress notification. These have requested notifications,
-    /// have received no event since the last call, and don't lag.
-    pub fn progress_notify_ids(&mut self) -> Vec<i64> {
+    /// Returns the revision for a progress notification to one watcher, if it has all events up to there. With
+    /// `only_newer`, the watcher must not know that yet.
+    pub fn report_progress(&mut self, id: i64, only_newer: bool) -> Option<i64> {
         let position = self.position();
-        let mut due = Vec::new();
-        for (id, watcher) in self.watchers.iter_mut().filter(|(_, watcher)| watcher.spec.progress_notify) {
-            let quiet = std::mem::replace(&mut watcher.is_idle, true);
-            if quiet && !watcher.unsynced && watcher.spec.start_revision.max(self.last_large_revision) <= position {
-                due.push(*id);
-            }
-        }
-        due.sort_unstable();
-        due
+        self.watchers.get(&id).filter(|watcher| self.is_current(watcher))?;
+        let reported = std::mem::replace(&mut self.watchers.get_mut(&id)?.reported, position);
+        debug_assert!(reported <= position, "progress never goes back");
+        (reported < position || !only_newer).then_some(position)
+    }
+
+    /// Returns whether the watcher has received no event since the last call.
+    pub fn take_idle(&mut self, id: i64) -> bool {
+        self.watchers.get_mut(&id).is_some_and(|watcher| std::mem::replace(&mut watcher.is_idle, true))
+    }
+
+    /// Returns whether the watcher has exactly its events up to the position. During a large frame, some have more.
+    fn is_current(&self, watcher: &Watcher) -> bool {
+        !watcher.is_lagging && self.large.is_none() && watcher.spec.start_revision <= self.position
     }
 
     /// Makes [`Cursor::woken`] return when the next revision is published, even if it has no event for this stream.
@@ -302,98 +295,34 @@ impl Cursor {
         // Read the published revision first, and then the inbox, which lists the revisions with events for this stream.
         // The publisher writes them in the opposite order, so no event up to that revision is missed.
         self.head = self.head.max(self.hub.revision());
-        let (span, events) = self.inbox.take();
-        if let Some(span) = span {
-            self.head = self.head.max(span.last);
-            self.unread = Some(span.join(self.unread));
-        }
+        let events = self.inbox.take(&mut self.unread);
+        self.head = self.head.max(self.unread.last().unwrap_or_default());
         debug_assert!(self.position <= self.head, "a stream passes only published revisions");
-        self.unread = self.unread.filter(|span| span.last > self.position);
-        self.position = self.unread.map_or(self.head, |span| self.position.max(span.first - 1));
+        self.pass(self.position);
         self.report_backlog(events, 0);
     }
 
-    fn update_unsynced_from(&mut self) {
-        self.unscanned_steps += 1;
-        if self.unscanned_steps * SCANNED_WATCHERS_PER_STEP >= self.watchers.len() {
-            let unsynced = self.watchers.values().filter(|watcher| watcher.unsynced);
-            self.unsynced_from = unsynced.map(|watcher| watcher.next_revision).min().unwrap_or(NONE);
-            self.unscanned_steps = 0;
-        }
+    /// Records that the synced watchers have all events up to `revision`, and moves on to the next unread one.
+    pub(super) fn pass(&mut self, revision: i64) {
+        self.unread.remove_through(revision);
+        self.position = self.unread.first().map_or(self.head, |first| first - 1);
     }
 
     /// Updates the numbers for [`Hub::backlog`] and [`Hub::oldest_needed`], which must see them even if this stream is
     /// never polled again.
     fn report_backlog(&self, taken: usize, delivered: usize) {
         let Inbox { taken_events, synced_watchers, needed, .. } = &*self.inbox;
-        needed.set(self.unread.map_or(NONE, |_| self.position + 1).min(self.unsynced_from));
+        needed.set(self.unread.first().unwrap_or(NONE).min(self.lagging.from));
         let events = (taken_events.load(Ordering::Relaxed) + taken).saturating_sub(delivered);
-        taken_events.store(if self.unread.is_some() { events } else { 0 }, Ordering::Relaxed);
-        synced_watchers.store(self.watchers.len() - self.unsynced_count, Ordering::Relaxed);
+        taken_events.store(self.unread.first().map_or(0, |_| events), Ordering::Relaxed);
+        synced_watchers.store(self.watchers.len() - self.lagging.ids.len(), Ordering::Relaxed);
     }
+}
 
-    /// Matches unread revisions in the ring buffer against the watchers, until there are enough events for one
-    /// response.
-    async fn read_ring(&mut self) -> Result<(), Error> {
-        let Some(span) = self.unread else { return Ok(()) };
-        let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {
-            self.skip_to_head();
-            return Ok(());
-        };
-        let count = self.fill_batch(&slots, None).await?;
-        let is_partial = count < slots.len() || count == STEP_FRAMES;
-        match slots[..count].last() {
-            Some(last) if is_partial && last.revision() < span.last => self.position = last.revision(),
-            None if is_partial => {}
-            _ => (self.unread, self.position) = (None, self.head),
-        }
-        Ok(())
-    }
-
-    /// Returns the IDs of the [served](Watcher::is_served) watchers whose events may have been removed from `frame`.
-    pub(super) fn watchers_with_gaps(&self, frame: &Frame, catching_up_from: Option<i64>) -> impl Iterator<Item = i64> {
-        let watchers = frame.gap.iter().flat_map(|_| &self.watchers);
-        let has_gap = move |watcher: &Watcher| watcher.is_served(catching_up_from) && watcher.may_miss_events_of(frame);
-        watchers.filter(move |(_, watcher)| has_gap(watcher)).map(|(id, _)| *id)
-    }
-
-    /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers become unsynced and
-    /// read the gap from history.
-    fn skip_to_head(&mut self) {
-        mark!("watch: stream falls behind the ring buffer");
-        let from = self.position + 1;
-        let head = self.head;
-        let lagging: Vec<i64> = self
-            .watchers
-            .iter()
-            .filter(|(_, watcher)| !watcher.unsynced && watcher.next_revision <= head)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in lagging {
-            self.mark_unsynced(id, from);
-        }
-        self.unread = None;
-        self.position = head;
-    }
-
-    fn mark_unsynced(&mut self, id: i64, from: i64) {
-        if let Some(watcher) = self.watchers.get_mut(&id).filter(|watcher| !watcher.unsynced) {
-            watcher.unsynced = true;
-            watcher.next_revision = watcher.next_revision.max(from);
-            self.unsynced_from = self.unsynced_from.min(watcher.next_revision);
-            self.unsynced.push_back(id);
-            self.adjust_unsynced_count(1);
-        }
-    }
-
-    pub(super) fn adjust_unsynced_count(&mut self, change: i64) {
-        debug_assert!((0..=self.watchers.len() as i64).contains(&(self.unsynced_count as i64 + change)));
-        self.unsynced_count = self.unsynced_count.saturating_add_signed(change as isize);
-        if self.unsynced_count == 0 {
-            (self.chunk, self.unsynced, self.unsynced_from) = (None, VecDeque::new(), NONE);
-        }
-        self.hub.counters().slow_watchers.fetch_add(change, Ordering::Relaxed);
-    }
+/// Returns the revision for a header that precedes a watcher's next event, and is at most `newest`.
+fn header_before(next_revision: i64, newest: i64) -> i64 {
+    // Revision 1 has no events, and clients take 0 for the current revision.
+    (next_revision - 1).max(1).min(newest)
 }
 
 impl Drop for Cursor {
@@ -401,6 +330,6 @@ impl Drop for Cursor {
         self.hub.close(self.slot, self.watchers.values().map(|watcher| &watcher.spec.range));
         let counters = self.hub.counters();
         counters.watchers.fetch_sub(self.watchers.len() as i64, Ordering::Relaxed);
-        counters.slow_watchers.fetch_sub(self.unsynced_count as i64, Ordering::Relaxed);
+        counters.add_slow_watchers(-(self.lagging.ids.len() as i64));
     }
 }

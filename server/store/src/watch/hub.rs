@@ -7,20 +7,25 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_machine::mark;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
-use super::inbox::{Inbox, RevisionSpan};
-use super::large::Budget;
-use super::matcher::Matcher;
+use super::budget::Budget;
+use super::inbox::{Inbox, RevisionSpan, Unread};
+use super::lagging::PageCache;
+use super::matcher::{Matcher, Matches};
 use super::needed::{NONE, Needed, STALL_TIMEOUT};
+use super::readers::Readers;
 use super::ring::{Ring, Slot};
-use super::{Event, Frame, Range, Subscription};
+use super::{Event, Filters, Frame, Kind, Options, Range, Subscription, WatchSpec};
 use crate::kv::revision::Revision;
 
 /// The limits of one stream shrink by at most this factor. Its connection's buffers then take more than its events.
 const MAX_SHRINK: usize = 16;
 /// The watchers of a stream with more pending events count as slow. etcd's stream buffers this many responses.
 const SLOW_EVENTS: usize = 128;
+/// If the events of a publication match more ranges than this, and more than four on average, all streams look at them
+/// themselves. Streams need the lock that the writer holds meanwhile.
+const MAX_MATCHES: usize = 64 << 10;
 
 /// Fans out events from the writer to the watch streams. Clones are cheap and refer to the same hub.
 #[derive(Debug, Clone)]
@@ -28,71 +33,12 @@ pub struct Hub {
     shared: Arc<Shared>,
 }
 
-/// Limits on the memory and the number of watchers.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Size in bytes of the ring buffer of recent events, including cached `prev_kv` values. Its oldest revision may
-    /// exceed it. Nothing is buffered while there are no streams. Default 64 MiB.
-    pub ring_bytes: usize,
-    /// Maximum number of watchers on this member. Each takes about 400 bytes. Default 1,000,000, or one per KiB of its
-    /// memory.
-    pub max_watchers: usize,
-    /// Maximum number of watchers on one stream. Default 250,000.
-    pub max_watchers_per_stream: usize,
-    /// Maximum number of streams that read history at the same time. Default 2.
-    pub history_readers: usize,
-    /// Bytes of history that a stream reads at a time. A single revision may be larger. Default 128 KiB.
-    pub chunk_bytes: usize,
-    /// Bytes of events that a stream collects before it sends them. A single revision may be larger. Default 64 KiB.
-    pub batch_bytes: usize,
-    /// A revision that takes more memory on one stream is large: it needs a share of `budget_bytes`. Default 4 MiB.
-    pub large_bytes: usize,
-    /// Memory for the responses with large revisions, on all streams. A watcher that alone needs more is cancelled.
-    pub budget_bytes: usize,
-    /// Memory for the watched events of a revision that is being applied. If they take more, watchers read them from
-    /// history.
-    pub watched_bytes: usize,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self::for_memory_limit(usize::MAX)
-    }
-}
-
-impl Options {
-    /// Returns the defaults for a member that may use `limit_bytes` of memory.
-    pub fn for_memory_limit(limit_bytes: usize) -> Self {
-        Self {
-            ring_bytes: 64 << 20,
-            max_watchers: (limit_bytes >> 10).min(1_000_000),
-            max_watchers_per_stream: 250_000,
-            history_readers: 2,
-            chunk_bytes: 128 << 10,
-            batch_bytes: 64 << 10,
-            large_bytes: 4 << 20,
-            budget_bytes: limit_bytes / 4,
-            watched_bytes: limit_bytes / 8,
-        }
-    }
-
-    /// Replaces `large_bytes` for memory that a stream doesn't share with others.
-    pub(super) fn max_unshared_bytes(&self) -> usize {
-        self.large_bytes / 16
-    }
-
-    /// Leaves room to convert the unshared events to JSON.
-    fn max_unreserved_bytes(&self) -> usize {
-        4 * self.max_unshared_bytes()
-    }
-}
-
 /// Current numbers of watchers, streams and events, for etcd's `etcd_debugging_mvcc_*` gauges.
 #[derive(Debug, Default)]
 pub struct Counters {
     pub(super) watchers: AtomicI64,
     pub(super) streams: AtomicI64,
-    pub(super) slow_watchers: AtomicI64,
+    slow_watchers: AtomicI64,
     pending_events: AtomicI64,
 }
 
@@ -103,6 +49,10 @@ impl Counters {
 
     pub fn streams(&self) -> i64 {
         self.streams.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn add_slow_watchers(&self, change: i64) {
+        self.slow_watchers.fetch_add(change, Ordering::Relaxed);
     }
 
     /// Counts the events in responses that wait for their connection.
@@ -131,7 +81,8 @@ struct Shared {
     /// Lock order: `index` before `ring`.
     ring: RwLock<Ring>,
     index: Mutex<StreamIndex>,
-    history_readers: Arc<Semaphore>,
+    readers: Readers,
+    cache: PageCache,
     budget: Budget,
     /// What all watchers need while this member lags behind the cluster: its next revision.
     unpublished: Needed,
@@ -139,7 +90,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct StreamIndex {
-    matcher: Matcher<u32>,
+    /// The slots of the streams. A stream isn't woken for events that its filters drop.
+    matcher: Matcher<(u32, Filters)>,
     inboxes: Vec<Option<Arc<Inbox>>>,
     free: Vec<u32>,
     publications: u64,
@@ -151,12 +103,65 @@ struct StreamIndex {
     ended: Option<(i64, Instant)>,
 }
 
+impl StreamIndex {
+    /// Returns the streams that wait for any publication.
+    fn start_publication(&mut self) -> Vec<Arc<Inbox>> {
+        self.publications += 1;
+        self.waiting.iter().for_each(|inbox| inbox.waiting.store(false, Ordering::Relaxed));
+        std::mem::take(&mut self.waiting)
+    }
+
+    /// Adds the frames to the inboxes of the streams that watch them, and those streams to `woken`. Only the last frame
+    /// may have a gap.
+    fn notify(&self, frames: &[Arc<Frame>], woken: &mut Vec<Arc<Inbox>>) {
+        let mut add = |inbox: &Arc<Inbox>, first, last, events| {
+            if inbox.add(RevisionSpan { first, last }, events, self.publications) {
+                woken.push(Arc::clone(inbox));
+            }
+        };
+        let matches = self.find_matches(frames);
+        for &(kind, Matches { subscribers, first, last, count }) in matches.iter().flatten() {
+            subscribers.each(&mut |(slot, filters)| {
+                let inbox = self.inboxes[slot as usize].iter().filter(|_| !filters.excludes(kind));
+                inbox.for_each(|inbox| add(inbox, first, last, count));
+            });
+        }
+        if let (None, Some(first), Some(last)) = (&matches, frames.first(), frames.last()) {
+            self.inboxes.iter().flatten().for_each(|inbox| add(inbox, first.revision, last.revision, 0));
+        }
+        if let Some((revision, gap)) = frames.last().and_then(|frame| Some((frame.revision, frame.gap.as_ref()?))) {
+            // The removed events may be for watchers that were created meanwhile.
+            let is_newer = |inbox: &&Arc<Inbox>| inbox.subscription.load(Ordering::Relaxed) > gap.complete_through;
+            self.inboxes.iter().flatten().filter(is_newer).for_each(|inbox| add(inbox, revision, revision, 1));
+        }
+    }
+
+    /// Returns the watched ranges with events, in the order of their first revisions. `None` if that takes too long.
+    fn find_matches(&self, frames: &[Arc<Frame>]) -> Option<Vec<(Kind, Matches<'_, (u32, Filters)>)>> {
+        let events = || frames.iter().flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event)));
+        let (limit, mut all) = (MAX_MATCHES.max(4 * events().count()), Vec::new());
+        for kind in [Kind::Put, Kind::Delete] {
+            let keys = events().filter(|(_, event)| event.kind == kind).map(|(at, event)| (at, &event.key[..]));
+            all.extend(self.matcher.group(keys, limit)?.into_iter().map(|matches| (kind, matches)));
+        }
+        all.sort_by_key(|(_, matches)| matches.first);
+        Some(all)
+    }
+
+    fn unsubscribe(&mut self, slot: u32, range: &Range) {
+        for (no_put, no_delete) in [(false, false), (false, true), (true, false), (true, true)] {
+            self.matcher.remove(range, (slot, Filters { no_put, no_delete }));
+        }
+    }
+}
+
 impl Hub {
     /// Creates a hub. `revision` is the newest revision in the store. Published frames must come after it.
     pub fn new(options: Options, revision: i64) -> Self {
         let shared = Shared {
             ring: RwLock::new(Ring::new(options.ring_bytes, revision)),
-            history_readers: Arc::new(Semaphore::new(options.history_readers.max(1))),
+            readers: Readers::default(),
+            cache: PageCache::new(options.ring_bytes),
             budget: Budget::new(options.budget_bytes),
             resized: Mutex::new(options.clone()),
             options,
@@ -186,28 +191,9 @@ impl Hub {
                 frames.iter().for_each(|frame| ring.push(Arc::clone(frame)));
             }
         }
-        index.publications += 1;
-        let StreamIndex { matcher, inboxes, waiting, publications, .. } = &mut *index;
-        let mut woken = std::mem::take(waiting);
-        woken.iter().for_each(|inbox| inbox.waiting.store(false, Ordering::Relaxed));
-        for frame in &frames {
-            let span = RevisionSpan { first: frame.revision, last: frame.revision };
-            for event in &frame.events {
-                matcher.visit(&event.key, |slot| {
-                    if let Some(Some(inbox)) = inboxes.get(slot as usize)
-                        && inbox.add(span, *publications)
-                    {
-                        woken.push(Arc::clone(inbox));
-                    }
-                });
-            }
-            if let Some(gap) = &frame.gap {
-                // The removed events may be for watchers that were created meanwhile.
-                let is_newer = |inbox: &&Arc<Inbox>| inbox.subscription.load(Ordering::Relaxed) > gap.complete_through;
-                let newer = inboxes.iter().flatten().filter(is_newer);
-                woken.extend(newer.filter(|inbox| inbox.add(span, *publications)).cloned());
-            }
-        }
+        let mut woken = index.start_publication();
+        // A stream may read its inbox meanwhile, so revisions must get there in ascending order.
+        frames.split_inclusive(|frame| frame.gap.is_some()).for_each(|frames| index.notify(frames, &mut woken));
         // Publish the new revision only after recording which streams have events. Otherwise a stream could see the
         // revision, find no events for itself, and skip past them.
         shared.revision.store(newest, Ordering::Release);
@@ -233,12 +219,10 @@ impl Hub {
             return;
         }
         shared.ring.write().clear(revision);
-        index.publications += 1;
-        let mut woken = std::mem::take(&mut index.waiting);
-        woken.iter().for_each(|inbox| inbox.waiting.store(false, Ordering::Relaxed));
+        let mut woken = index.start_publication();
         for inbox in index.inboxes.iter().flatten() {
             mark!("watch: snapshot is installed under an open stream");
-            inbox.add(RevisionSpan { first: published + 1, last: revision }, index.publications);
+            inbox.add(RevisionSpan { first: published + 1, last: revision }, 1, index.publications);
             woken.push(Arc::clone(inbox));
         }
         shared.revision.store(revision, Ordering::Release);
@@ -297,6 +281,7 @@ impl Hub {
         let old = self.shared.ring.write().evict_old();
         // Free the frames outside the lock.
         drop(old);
+        self.cache().clear();
     }
 
     /// Returns the size of the ring in bytes.
@@ -304,7 +289,12 @@ impl Hub {
         self.shared.ring.read().bytes()
     }
 
-    /// Returns the memory that streams have reserved for large revisions.
+    /// Returns the size of the history that is kept for lagging watchers.
+    pub fn cached_bytes(&self) -> usize {
+        self.cache().bytes()
+    }
+
+    /// Returns the memory that streams have reserved for large revisions and large steps.
     pub fn reserved_bytes(&self) -> usize {
         self.budget().reserved_bytes()
     }
@@ -323,6 +313,7 @@ impl Hub {
     pub(crate) fn resize(&self, options: &Options) {
         self.shared.resized.lock().clone_from(options);
         self.shared.ring.write().set_limit(options.ring_bytes);
+        self.cache().set_limit(options.ring_bytes);
         self.budget().resize(options.budget_bytes);
     }
 
@@ -339,7 +330,7 @@ impl Hub {
     }
 
     /// Returns the size of the events that a stream may read for itself without a reservation.
-    pub(crate) fn unshared_bytes(&self) -> usize {
+    pub(super) fn unshared_bytes(&self) -> usize {
         self.per_stream(self.options().max_unshared_bytes())
     }
 
@@ -358,8 +349,12 @@ impl Hub {
         &self.shared.budget
     }
 
-    pub(super) fn history_readers(&self) -> Arc<Semaphore> {
-        self.shared.history_readers.clone()
+    pub(super) fn readers(&self) -> &Readers {
+        &self.shared.readers
+    }
+
+    pub(super) fn cache(&self) -> &PageCache {
+        &self.shared.cache
     }
 
     /// Registers a watch stream. Returns its ID in the hub (`slot`), its inbox and the newest published revision. In
@@ -383,7 +378,7 @@ impl Hub {
         let mut index = self.shared.index.lock();
         let inbox = index.inboxes[slot as usize].take();
         for range in ranges {
-            index.matcher.remove(range, slot);
+            index.unsubscribe(slot, range);
             if let Some(inbox) = inbox.as_ref().filter(|_| range.is_all_keys()) {
                 let needed = inbox.needed.get().min(inbox.first_unread()).min(self.revision().saturating_add(1));
                 index.ended = Some((needed, Instant::now()));
@@ -392,12 +387,12 @@ impl Hub {
         index.free.push(slot);
     }
 
-    /// Adds `range` to the ranges that a stream watches. Also returns the newest revision that was published before
-    /// this call.
-    pub(super) fn subscribe(&self, slot: u32, range: &Range) -> (Subscription, i64) {
+    /// Adds a watcher's range to those of its stream. Also returns the newest revision that was published before this
+    /// call.
+    pub(super) fn subscribe(&self, slot: u32, spec: &WatchSpec) -> (Subscription, i64) {
         let mut index = self.shared.index.lock();
-        index.matcher.insert(range, slot);
-        index.ended.take_if(|_| range.is_all_keys());
+        index.matcher.insert(&spec.range, (slot, spec.filters));
+        index.ended.take_if(|_| spec.range.is_all_keys());
         index.last_subscription += 1;
         if let Some(inbox) = &index.inboxes[slot as usize] {
             inbox.subscription.store(index.last_subscription, Ordering::Relaxed);
@@ -405,8 +400,9 @@ impl Hub {
         (index.last_subscription, self.shared.revision.load(Ordering::Relaxed))
     }
 
+    /// Call it when the stream's last watcher of `range` is gone.
     pub(super) fn unsubscribe(&self, slot: u32, range: &Range) {
-        self.shared.index.lock().matcher.remove(range, slot);
+        self.shared.index.lock().unsubscribe(slot, range);
     }
 
     /// Wakes the stream when the next revision is published, even if it has no event for the stream.
@@ -417,10 +413,9 @@ impl Hub {
         }
     }
 
-    /// Returns the buffered events of up to `limit` revisions within `from..=to`. `None` if the buffer doesn't reach
-    /// back to `from`, so that the caller must read the store.
-    pub(super) fn frames(&self, from: i64, to: i64, limit: usize) -> Option<Vec<Arc<Slot>>> {
-        self.shared.ring.read().read(from, to, limit)
+    /// See [`Ring::read`].
+    pub(super) fn frames(&self, unread: &Unread, limit_bytes: usize) -> Option<(Vec<Arc<Slot>>, i64)> {
+        self.shared.ring.read().read(unread, limit_bytes)
     }
 
     pub(super) fn buffered_kv(&self, revision: Revision) -> Option<Bytes> {

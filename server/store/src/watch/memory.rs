@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::{Error, Event, EventVisitor, Frame, History, KeyFilter, Kind, Range};
+use super::{Error, Event, Events, Frame, History, Kind, Limit, Query, Range};
 use crate::kv::revision::Revision;
 
 #[derive(Default)]
@@ -110,32 +110,14 @@ impl MemoryHistory {
 }
 
 impl History for MemoryHistory {
-    fn events(&self, from: i64, to: i64, limit_bytes: usize, wanted: KeyFilter<'_>) -> Result<Vec<Arc<Frame>>, Error> {
+    fn events(&self, query: &Query, from: Revision, to: i64, limit: Limit) -> Result<Events, Error> {
         let mut state = self.state.lock();
         if let Some(revision) = state.compact_in_read.take() {
             state.compact(revision);
         }
-        let mut size_bytes = 0;
-        let mut frames = Vec::new();
-        for frame in state.frames.range(from..=to).map(|(_, frame)| frame) {
-            if size_bytes >= limit_bytes {
-                break;
-            }
-            size_bytes += frame.cost();
-            let events = frame.events.iter().filter(|event| wanted(&event.key)).cloned().collect();
-            frames.push(Arc::new(Frame { revision: frame.revision, gap: None, events }));
-        }
-        Ok(frames)
-    }
-
-    fn visit_revision(&self, from: Revision, range: &Range, each: EventVisitor<'_>) -> Result<Option<i64>, Error> {
-        let frames = self.events(from.main, from.main, usize::MAX, &|_| true)?;
-        for (sub, event) in (0..).zip(frames.iter().flat_map(|frame| &frame.events)) {
-            if sub >= from.sub && range.contains(&event.key) && each(event.clone())?.is_break() {
-                return Ok(Some(sub));
-            }
-        }
-        Ok(None)
+        let frames = state.frames.range(from.main..).take_while(|(main, _)| **main <= to);
+        let events = frames.flat_map(|(main, frame)| (0..).map(|sub| Revision::new(*main, sub)).zip(&frame.events));
+        Ok(Events::collect(events.filter(|(at, _)| *at >= from), query, limit))
     }
 
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, Error> {

@@ -1,37 +1,42 @@
 //! Watch: delivers events to watchers in revision order.
 //!
-//! For each revision, the writer publishes one immutable [`Frame`] to the [`Hub`]. The hub consists of a bounded ring
-//! buffer of the newest frames and an index of the watched ranges. Each client's stream is a [`Cursor`], a position in
-//! the ring, and has no queue of its own. The stream sleeps until a frame has an event for one of its watchers. If a
-//! slow client needs frames that the ring has dropped, its cursor reads them from [`History`] (the store). The writer
-//! never waits for this. A revision that needs much memory goes to one watcher at a time (`large`).
+//! For each revision, the writer publishes one immutable [`Frame`] to the [`Hub`], which keeps the newest ones in a
+//! ring buffer. Each client's stream is a [`Cursor`]. It has no queue of its own, so the writer never waits for it.
+//!
+//! A cursor advances in steps. A step serves either its `synced` watchers together from the ring, or its `lagging`
+//! ones, each with a page of its own from the [`History`]. docs/internals/watches.md has the design.
 
-mod catch_up;
+mod batch;
+mod budget;
 mod cursor;
-mod delivery;
 mod frame;
 mod history;
 mod hub;
 mod inbox;
-mod intervals;
-mod large;
+mod lagging;
 mod matcher;
 mod memory;
 mod needed;
+mod options;
 mod range;
+mod readers;
 mod ring;
+mod step_size;
+mod synced;
+mod watched;
 mod watcher;
 
+pub use batch::{Delivery, Fragments, WatchBatch};
 pub use cursor::{CreateError, CreatedWatcher, Cursor};
-pub use delivery::{Delivery, Fragments, WatchBatch};
 pub use frame::{Event, Frame, Gap, Kind, Subscription};
-pub use history::{Error, EventVisitor, History, KeyFilter};
-pub use hub::{Backlog, Counters, Hub, Options};
-pub use large::WatchedEvents;
+pub use history::{Error, Events, History, Limit};
+pub use hub::{Backlog, Counters, Hub};
 pub use memory::MemoryHistory;
 pub use needed::STALL_TIMEOUT;
+pub use options::Options;
 pub use range::{KeyBounds, Range};
-pub use watcher::{Filters, WatchSpec};
+pub use watched::WatchedEvents;
+pub use watcher::{Filters, Query, WatchSpec};
 
 /// Tests watchers with random writes, compactions, snapshots and slow clients, and compares the received events with
 /// those that were written.
@@ -129,7 +134,7 @@ mod tests {
     struct WatcherRecord {
         spec: WatchSpec,
         from: i64,
-        events: Vec<(i64, Event)>,
+        events: Vec<(i64, Kind, Bytes)>,
         /// The last revision in the watcher's previous batch.
         last_revision: i64,
     }
@@ -143,14 +148,8 @@ mod tests {
 
     impl Harness {
         fn new(large_bytes: usize) -> Self {
-            let options = Options {
-                ring_bytes: 2200,
-                chunk_bytes: 1000,
-                batch_bytes: 300,
-                large_bytes,
-                watched_bytes: 600,
-                ..Options::default()
-            };
+            let options =
+                Options { ring_bytes: 2200, batch_bytes: 300, large_bytes, watched_bytes: 600, ..Options::default() };
             let store = Arc::new(MemoryHistory::default());
             let hub = Hub::new(options, store.revision());
             let streams = (0..STREAMS).map(|_| (Cursor::new(&hub, Arc::clone(&store) as _), HashMap::new())).collect();
@@ -198,8 +197,7 @@ mod tests {
                         Start::Future(ahead) => self.store.revision() + i64::from(ahead),
                     };
                     let range = range(keys);
-                    let spec =
-                        WatchSpec { range, start_revision, filters, prev_kv, fragment: false, progress_notify: true };
+                    let spec = WatchSpec { range, start_revision, filters, prev_kv, fragment: false };
                     self.watch(stream, id, spec);
                 }
                 Step::Cancel { stream, nth } => {
@@ -243,14 +241,11 @@ mod tests {
                     assert_eq!(received.events, received.expected(&log, revision), "progress was ahead of events");
                 }
             }
-            let due = cursor.progress_notify_ids();
-            let revision = cursor.position();
-            for id in due {
-                assert_eq!(
-                    received[&id].events,
-                    received[&id].expected(&log, revision),
-                    "a progress notification was ahead of events"
-                );
+            for (id, received) in received {
+                if let Some(revision) = cursor.report_progress(*id, false) {
+                    assert!(revision >= received.last_revision, "progress went back");
+                    received.assert_complete(&log, revision);
+                }
             }
         }
 
@@ -270,22 +265,20 @@ mod tests {
                 match batch {
                     WatchBatch::Events { watch_id, revision, events, .. } => {
                         let received = received.get_mut(&watch_id).expect("events only for a watcher that exists");
-                        let (first, last) = (events[0].revision(), events[events.len() - 1].revision());
+                        let (first, last) = (events[0].revision, events[events.len() - 1].revision);
                         assert!(first > received.last_revision, "a revision was split or repeated");
                         assert!(revision >= last && revision <= self.hub.revision());
                         let bytes: usize = events.iter().map(Delivery::bytes).sum();
-                        assert!(
-                            first == last || bytes <= delivery::MAX_MERGED_BATCHES * self.hub.options().batch_bytes
-                        );
+                        assert!(first == last || bytes <= batch::MAX_MERGED_BATCHES * self.hub.options().batch_bytes);
                         received.last_revision = last;
                         for delivery in &events {
-                            let event = delivery.event();
-                            let wanted = received.spec.prev_kv && !event.create && delivery.revision() > compact_before;
+                            let is_it = |event: &&Event| event.kv == delivery.kv;
+                            let event = log[delivery.revision as usize - 2].events.iter().find(is_it).unwrap();
+                            let wanted = received.spec.prev_kv && !event.create && delivery.revision > compact_before;
                             let expected = event.prev.filter(|_| wanted).map(|at| &rows[&(at.main, at.sub)].kv);
-                            let compacted_meanwhile =
-                                delivery.previous().is_none() && delivery.revision() <= compact_after;
-                            assert!(delivery.previous() == expected || compacted_meanwhile);
-                            received.events.push((delivery.revision(), event.clone()));
+                            let compacted_meanwhile = delivery.previous.is_none() && delivery.revision <= compact_after;
+                            assert!(delivery.previous.as_ref() == expected || compacted_meanwhile);
+                            received.events.push((delivery.revision, delivery.kind, delivery.kv.clone()));
                         }
                         received.assert_complete(&log, revision);
                     }
@@ -334,11 +327,12 @@ mod tests {
             assert_eq!(self.events, self.expected(log, header_revision), "a header doesn't match the delivered events");
         }
 
-        fn expected(&self, log: &[Arc<Frame>], to: i64) -> Vec<(i64, Event)> {
+        fn expected(&self, log: &[Arc<Frame>], to: i64) -> Vec<(i64, Kind, Bytes)> {
             log.iter()
                 .filter(|frame| frame.revision >= self.from && frame.revision <= to)
-                .flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event.clone())))
+                .flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event)))
                 .filter(|(_, event)| self.spec.range.contains(&event.key) && !self.spec.filters.excludes(event.kind))
+                .map(|(revision, event)| (revision, event.kind, event.kv.clone()))
                 .collect()
         }
     }
@@ -368,7 +362,7 @@ mod tests {
             // This loop doesn't wait to be woken, so that it often reads while the writer publishes.
             for batch in cursor.advance().await.unwrap() {
                 let WatchBatch::Events { watch_id, events, .. } = batch else { panic!("nothing was compacted") };
-                received.extend(events.iter().map(|delivery| (watch_id, delivery.revision())));
+                received.extend(events.iter().map(|delivery| (watch_id, delivery.revision)));
             }
             tokio::task::yield_now().await;
         }
@@ -379,7 +373,7 @@ mod tests {
     async fn watchers_created_during_writes_miss_and_repeat_no_events() {
         const REVISIONS: i64 = 20_000;
         let store = Arc::new(MemoryHistory::default());
-        let hub = Hub::new(Options { ring_bytes: 20_000, chunk_bytes: 2000, ..Options::default() }, 1);
+        let hub = Hub::new(Options { ring_bytes: 20_000, ..Options::default() }, 1);
         let writer = {
             let (store, hub) = (Arc::clone(&store), hub.clone());
             std::thread::spawn(move || {
@@ -410,7 +404,6 @@ mod tests {
                             filters: Filters::default(),
                             prev_kv: false,
                             fragment: false,
-                            progress_notify: false,
                         };
                         let created = cursor.watch(0, spec).unwrap();
                         starts.insert(
@@ -441,7 +434,6 @@ mod tests {
             filters: Filters::default(),
             prev_kv: false,
             fragment: false,
-            progress_notify: false,
         }
     }
 
@@ -463,17 +455,7 @@ mod tests {
     struct UnreadableHistory(Arc<MemoryHistory>);
 
     impl History for UnreadableHistory {
-        fn events(
-            &self,
-            _from: i64,
-            _to: i64,
-            _limit_bytes: usize,
-            _: KeyFilter<'_>,
-        ) -> Result<Vec<Arc<Frame>>, Error> {
-            Err(Error::storage("the history was read"))
-        }
-
-        fn visit_revision(&self, _: Revision, _: &Range, _: EventVisitor<'_>) -> Result<Option<i64>, Error> {
+        fn events(&self, _: &Query, _: Revision, _: i64, _: Limit) -> Result<Events, Error> {
             Err(Error::storage("the history was read"))
         }
 
@@ -506,8 +488,7 @@ mod tests {
         for id in 1..=3 {
             cursor.watch(id, watch_key(b"quiet", 3)).unwrap();
         }
-        // All watchers must catch up in one step, because a busy member has little time per stream.
-        assert!(cursor.advance().await.unwrap().is_empty() && !cursor.has_work());
+        assert!(!cursor.has_work());
         assert!(drain(&mut cursor, store.revision()).await.is_empty());
         hub.publish(vec![write(b"quiet")]);
         let mut received = drain(&mut cursor, store.revision()).await;

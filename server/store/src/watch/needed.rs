@@ -57,10 +57,10 @@ mod tests {
     }
 
     impl Member {
-        /// Streams take one revision in each step, and lagging ones read it from the store.
+        /// Streams take one revision in each step, for lack of memory for more, and lagging ones read it from the store.
         fn new() -> Self {
             let store = Arc::new(MemoryHistory::default());
-            let options = Options { ring_bytes: 1, batch_bytes: 1, chunk_bytes: 1, ..Options::default() };
+            let options = Options { ring_bytes: 1, batch_bytes: 1, budget_bytes: 0, ..Options::default() };
             Self { hub: Hub::new(options, store.revision()), store }
         }
 
@@ -71,8 +71,7 @@ mod tests {
         fn watch(&self, key: &'static [u8], range_end: &'static [u8], start_revision: i64) -> Cursor {
             let range = Range::from_request(Bytes::from_static(key), Bytes::from_static(range_end)).unwrap();
             let filters = Filters::default();
-            let spec =
-                WatchSpec { range, start_revision, filters, prev_kv: false, fragment: false, progress_notify: false };
+            let spec = WatchSpec { range, start_revision, filters, prev_kv: false, fragment: false };
             let mut cursor = Cursor::new(&self.hub, self.store.clone());
             cursor.watch(0, spec).unwrap();
             cursor

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::Frame;
+use super::inbox::Unread;
 use crate::kv::revision::Revision;
 
 /// The events of one revision, and their cached `prev_kv` values. Each value is read once and shared by all watchers.
@@ -20,7 +21,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn new(frame: Arc<Frame>) -> Arc<Self> {
+    fn new(frame: Arc<Frame>) -> Arc<Self> {
         let previous = frame.events.iter().map(|_| OnceLock::new()).collect();
         Arc::new(Self { frame_bytes: frame.cost(), frame, previous, previous_bytes: AtomicUsize::new(0) })
     }
@@ -44,7 +45,7 @@ impl Slot {
     }
 
     /// Caches the `prev_kv` of event number `event`. Returns the bytes added, which is 0 if it was already cached.
-    pub(super) fn fill(&self, event: usize, kv: Option<Bytes>) -> usize {
+    fn fill(&self, event: usize, kv: Option<Bytes>) -> usize {
         let size_bytes = kv.as_ref().map_or(0, Bytes::len);
         let filled = self.previous.get(event).is_some_and(|cell| cell.set(kv).is_ok());
         if filled { size_bytes } else { 0 }
@@ -123,14 +124,26 @@ impl Ring {
         *self = Self::new(self.limit_bytes, revision);
     }
 
-    /// Returns up to `limit` frames within `from..=to`, in ascending order. `None` if the ring doesn't contain all
-    /// frames from `from` on.
-    pub(super) fn read(&self, from: i64, to: i64, limit: usize) -> Option<Vec<Arc<Slot>>> {
-        if from < self.complete_from {
-            return None;
+    /// Returns the first unread frames, until they have `limit_bytes`, and the revision up to which that is all of
+    /// them. `None` if there are none, or the ring has dropped some.
+    pub(super) fn read(&self, unread: &Unread, limit_bytes: usize) -> Option<(Vec<Arc<Slot>>, i64)> {
+        unread.first().filter(|first| *first >= self.complete_from)?;
+        let (mut slots, mut bytes) = (Vec::new(), 0);
+        for span in unread.spans() {
+            // Most streams want the newest frame.
+            let start = match self.slots.back() {
+                Some(newest) if newest.revision() == span.first => self.slots.len() - 1,
+                _ => self.slots.partition_point(|slot| slot.revision() < span.first),
+            };
+            for slot in self.slots.range(start..).take_while(|slot| slot.revision() <= span.last) {
+                if bytes >= limit_bytes {
+                    return Some((slots, slot.revision() - 1));
+                }
+                bytes += slot.frame_bytes;
+                slots.push(Arc::clone(slot));
+            }
         }
-        let start = self.slots.partition_point(|slot| slot.revision() < from);
-        Some(self.slots.range(start..).take_while(|slot| slot.revision() <= to).take(limit).cloned().collect())
+        Some((slots, unread.last()?))
     }
 
     /// Returns the encoded `mvccpb.KeyValue` that was put at `revision`, if it is buffered. A frame without a gap has
@@ -162,6 +175,7 @@ impl Ring {
 
 #[cfg(test)]
 mod tests {
+    use super::super::inbox::RevisionSpan;
     use super::super::{Event, Kind};
     use super::*;
 
@@ -169,6 +183,12 @@ mod tests {
         let kv = Bytes::from(vec![0; value_bytes]);
         let event = Event { kind: Kind::Put, key: Bytes::from_static(b"k"), kv, create: true, prev: None };
         Arc::new(Frame { revision, gap: None, events: Box::new([event]) })
+    }
+
+    fn read(ring: &Ring, first: i64, last: i64, limit_bytes: usize) -> Option<Vec<Arc<Slot>>> {
+        let mut unread = Unread::default();
+        unread.add(RevisionSpan { first, last });
+        ring.read(&unread, limit_bytes).map(|(slots, _)| slots)
     }
 
     fn revisions(slots: Option<Vec<Arc<Slot>>>) -> Option<Vec<i64>> {
@@ -181,10 +201,10 @@ mod tests {
         for revision in 2..=6 {
             ring.push(frame(revision, 1000));
         }
-        assert_eq!(revisions(ring.read(3, 6, 100)), None);
-        assert_eq!(revisions(ring.read(4, 6, 100)), Some(vec![4, 5, 6]));
-        assert_eq!(revisions(ring.read(4, 5, 100)), Some(vec![4, 5]));
-        assert_eq!(revisions(ring.read(4, 6, 2)), Some(vec![4, 5]));
+        assert_eq!(revisions(read(&ring, 3, 6, usize::MAX)), None);
+        assert_eq!(revisions(read(&ring, 4, 6, usize::MAX)), Some(vec![4, 5, 6]));
+        assert_eq!(revisions(read(&ring, 4, 5, usize::MAX)), Some(vec![4, 5]));
+        assert_eq!(revisions(read(&ring, 4, 6, 2000)), Some(vec![4, 5]));
     }
 
     #[test]
@@ -202,7 +222,7 @@ mod tests {
         let mut ring = Ring::new(1000, 1);
         ring.push(frame(2, 5000));
         ring.push(frame(3, 1));
-        assert_eq!(revisions(ring.read(2, 3, 10)), Some(vec![2, 3]));
+        assert_eq!(revisions(read(&ring, 2, 3, usize::MAX)), Some(vec![2, 3]));
     }
 
     #[test]
@@ -210,15 +230,15 @@ mod tests {
         let mut ring = Ring::new(10, 1);
         ring.push(frame(2, 1000));
         ring.push(frame(3, 1000));
-        assert_eq!(revisions(ring.read(3, 3, 10)), Some(vec![3]));
-        assert_eq!(revisions(ring.read(2, 3, 10)), None);
+        assert_eq!(revisions(read(&ring, 3, 3, usize::MAX)), Some(vec![3]));
+        assert_eq!(revisions(read(&ring, 2, 3, usize::MAX)), None);
     }
 
     #[test]
     fn empty_ring_serves_only_revisions_after_its_start() {
         let ring = Ring::new(10, 7);
-        assert_eq!(revisions(ring.read(8, 9, 10)), Some(vec![]));
-        assert_eq!(revisions(ring.read(7, 9, 10)), None);
+        assert_eq!(revisions(read(&ring, 8, 9, usize::MAX)), Some(vec![]));
+        assert_eq!(revisions(read(&ring, 7, 9, usize::MAX)), None);
     }
 
     #[test]
@@ -228,10 +248,13 @@ mod tests {
         assert!(ring.evict_old().is_empty());
         ring.push(frame(3, 10));
         assert_eq!(revisions(Some(ring.evict_old())), Some(vec![2]));
-        assert_eq!((revisions(ring.read(2, 3, 10)), revisions(ring.read(3, 3, 10))), (None, Some(vec![3])));
+        assert_eq!(
+            (revisions(read(&ring, 2, 3, usize::MAX)), revisions(read(&ring, 3, 3, usize::MAX))),
+            (None, Some(vec![3]))
+        );
         assert_eq!(revisions(Some(ring.evict_old())), Some(vec![3]));
         assert_eq!((ring.bytes(), ring.evict_old().len()), (0, 0));
-        assert_eq!(revisions(ring.read(4, 9, 10)), Some(vec![]));
+        assert_eq!(revisions(read(&ring, 4, 9, usize::MAX)), Some(vec![]));
     }
 
     #[test]
@@ -240,7 +263,10 @@ mod tests {
         (2..=4).for_each(|revision| ring.push(frame(revision, 1000)));
         ring.skip_to(6);
         ring.push(frame(7, 1000));
-        assert_eq!((revisions(ring.read(4, 7, 10)), revisions(ring.read(7, 7, 10))), (None, Some(vec![7])));
+        assert_eq!(
+            (revisions(read(&ring, 4, 7, usize::MAX)), revisions(read(&ring, 7, 7, usize::MAX))),
+            (None, Some(vec![7]))
+        );
         assert_eq!(revisions(Some(ring.evict_old())), Some(vec![3, 4]));
         assert_eq!(ring.bytes(), frame(7, 1000).cost());
     }
@@ -249,7 +275,7 @@ mod tests {
     fn cached_prev_kv_counts_toward_size_until_evicted() {
         let mut ring = Ring::new(1 << 20, 1);
         ring.push(frame(2, 10));
-        let slot = ring.read(2, 2, 1).unwrap().remove(0);
+        let slot = read(&ring, 2, 2, usize::MAX).unwrap().remove(0);
         let before = ring.bytes();
         ring.cache_prev_kv(&slot, 0, Some(Bytes::from(vec![0; 500])));
         ring.cache_prev_kv(&slot, 0, Some(Bytes::from(vec![0; 500])));

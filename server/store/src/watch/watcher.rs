@@ -1,6 +1,8 @@
 //! A watcher: the client's request and the watcher's progress.
 
-use super::{Delivery, Fragments, Frame, Kind, Range, Subscription};
+use super::batch::{self, MAX_MERGED_BATCHES};
+use super::synced::Pending;
+use super::{Delivery, Fragments, Frame, Hub, Kind, Range, Subscription, WatchBatch};
 
 /// A client's request to watch a range.
 #[derive(Debug, Clone)]
@@ -13,18 +15,34 @@ pub struct WatchSpec {
     pub prev_kv: bool,
     /// Whether the events of one revision may be split into several messages.
     pub fragment: bool,
-    /// Whether the client gets progress notifications while there are no events.
-    pub progress_notify: bool,
 }
 
 impl WatchSpec {
-    pub(super) fn fragments(&self) -> Fragments {
+    fn fragments(&self) -> Fragments {
         if self.fragment { Fragments::Accepted } else { Fragments::Refused }
+    }
+
+    pub fn query(&self) -> Query {
+        Query { range: self.range.clone(), filters: self.filters, prev_kv: self.prev_kv }
+    }
+}
+
+/// The part of a request that decides what its events are. Watchers with the same query can share a read.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Query {
+    pub range: Range,
+    pub filters: Filters,
+    pub prev_kv: bool,
+}
+
+impl Query {
+    pub(crate) fn selects(&self, kind: Kind, key: &[u8]) -> bool {
+        !self.filters.excludes(kind) && self.range.contains(key)
     }
 }
 
 /// The kinds of events that the client doesn't want.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Filters {
     pub no_put: bool,
     pub no_delete: bool,
@@ -46,37 +64,54 @@ pub(super) struct Watcher {
     /// Events before this revision aren't delivered: the watcher has already received them, or they are before its
     /// start.
     pub(super) next_revision: i64,
-    /// Whether the watcher lags and reads history. Otherwise, it gets its events from the in-memory ring buffer.
-    pub(super) unsynced: bool,
-    /// Whether no event was delivered since the last call of `Cursor::progress_notify_ids`.
+    /// Whether the watcher reads history. Otherwise, it is synced and gets its events from the ring buffer.
+    pub(super) is_lagging: bool,
+    /// Whether no event was delivered since the last call of `Cursor::take_idle`.
     pub(super) is_idle: bool,
+    /// The header revision of the watcher's last events or progress notification.
+    pub(super) reported: i64,
     /// Events that were found in the current step and aren't delivered yet.
-    pub(super) pending: Vec<Delivery>,
+    pub(super) pending: Vec<Pending>,
 }
 
 impl Watcher {
     pub(super) fn new(spec: WatchSpec, subscription: Subscription, next_revision: i64) -> Self {
-        Self { spec, subscription, next_revision, unsynced: false, is_idle: true, pending: Vec::new() }
+        Self { spec, subscription, next_revision, is_lagging: false, is_idle: true, reported: 0, pending: Vec::new() }
     }
 
-    /// Returns whether a step delivers to this watcher. If `catching_up_from` is `None`, it is for synced watchers.
-    /// Otherwise it replays history from that revision, for the lagging watchers that need nothing earlier.
-    pub(super) fn is_served(&self, catching_up_from: Option<i64>) -> bool {
-        match catching_up_from {
-            Some(from) => self.unsynced && self.next_revision >= from,
-            None => !self.unsynced,
+    /// Adds the responses for events of whole revisions. If the watcher has no other events up to a later revision,
+    /// `through` puts that in the last header.
+    pub(super) fn respond(
+        &mut self,
+        watch_id: i64,
+        events: Vec<Delivery>,
+        through: Option<i64>,
+        hub: &Hub,
+        batches: &mut Vec<WatchBatch>,
+    ) {
+        debug_assert!(events.is_sorted_by_key(|event| event.revision));
+        let mut responses = batch::split(events, MAX_MERGED_BATCHES * hub.options().batch_bytes).peekable();
+        while let Some(events) = responses.next() {
+            let last = events.last().map_or(0, |last| last.revision);
+            let revision = through.filter(|_| responses.peek().is_none()).unwrap_or(last);
+            debug_assert!(last <= revision, "a client that resumes after the header gets no event twice");
+            debug_assert!(self.reported < events[0].revision, "no header or notification overtakes an event");
+            (self.is_idle, self.reported) = (false, revision);
+            batches.push(WatchBatch::Events { watch_id, revision, fragments: self.spec.fragments(), events });
         }
     }
 
     /// Returns whether events that this watcher needs may have been removed from the frame.
     pub(super) fn may_miss_events_of(&self, frame: &Frame) -> bool {
         let Some(gap) = &frame.gap else { return false };
-        frame.revision >= self.next_revision
+        !self.is_lagging
+            && frame.revision >= self.next_revision
             && gap.complete_through < self.subscription
             && gap.keys.as_ref().is_none_or(|keys| keys.overlaps(&self.spec.range))
     }
 
+    /// Returns whether the watcher takes such events of its range from this frame.
     pub(super) fn wants(&self, frame: &Frame, kind: Kind) -> bool {
-        frame.revision >= self.next_revision && !self.spec.filters.excludes(kind)
+        !self.is_lagging && frame.revision >= self.next_revision && !self.spec.filters.excludes(kind)
     }
 }

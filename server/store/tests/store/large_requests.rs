@@ -1,15 +1,13 @@
 //! Requests that change more than fits into memory, or that name the same keys many times.
 
-use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use quorate_store::backend::{Backend, Batch, Family, RocksBackend, RowVisitor, View};
-use quorate_store::kv::revision::Revision;
 use quorate_store::kv::row::RowKey;
-use quorate_store::watch::{self, Cursor, Delivery, Filters, Fragments, History, Range, WatchBatch, WatchSpec};
+use quorate_store::watch::{self, Cursor, Delivery, Filters, Fragments, Range, WatchBatch, WatchSpec};
 
 use super::model::{actions, to_request};
 use super::*;
@@ -139,13 +137,17 @@ fn snapshot_taken_between_parts_installs_without_them() {
 
 fn spec([start, end]: [&str; 2], start_revision: i64) -> WatchSpec {
     let (range, filters) = (Range::from_request(bytes(start), bytes(end)).unwrap(), Filters::default());
-    WatchSpec { range, filters, start_revision, prev_kv: true, fragment: false, progress_notify: false }
+    WatchSpec { range, filters, start_revision, prev_kv: true, fragment: false }
 }
 
 fn watch(subject: &TestStore, range: [&str; 2], start_revision: i64) -> Cursor {
     let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
     cursor.watch(0, spec(range, start_revision)).unwrap();
     cursor
+}
+
+fn key(event: &Delivery) -> Bytes {
+    EncodedKeyValue::from(event.kv.clone()).decode().unwrap().key
 }
 
 async fn next_events(cursor: &mut Cursor) -> Vec<Delivery> {
@@ -167,13 +169,7 @@ async fn next_batch(cursor: &mut Cursor) -> Result<WatchBatch, watch::Error> {
 
 /// Opens a store with the keys 100 to 199, whose values take twice the budget for large revisions.
 fn store_with_small_budget(watched_bytes: usize) -> TestStore {
-    let watch = watch::Options {
-        large_bytes: 1000,
-        chunk_bytes: 1,
-        budget_bytes: 500_000,
-        watched_bytes,
-        ..Default::default()
-    };
+    let watch = watch::Options { large_bytes: 1000, budget_bytes: 500_000, watched_bytes, ..Default::default() };
     let options = Options { revision_buffer_bytes: 256, watch, ..options() };
     let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap());
     subject.apply_all((100..200).map(|key| put(&key.to_string(), &"v".repeat(10_000))).collect());
@@ -199,9 +195,9 @@ async fn only_watcher_that_alone_exceeds_budget_is_cancelled() {
         assert!(matches!(first, WatchBatch::Compacted { watch_id: 0, compact_revision: 103 }));
         for (keys, has_previous) in [(100..140, true), (160..200, true), (100..200, false)] {
             let events = next_events(&mut cursor).await;
-            assert!(events.iter().map(|one| one.event().key.clone()).eq(keys.map(|key| key.to_string())));
-            assert!(events.iter().all(|one| one.previous().is_some() == has_previous));
-            assert_eq!(cursor.progress(), None, "the stream's position is before these events");
+            assert!(events.iter().map(key).eq(keys.map(|key| key.to_string())));
+            assert!(events.iter().all(|one| one.previous.is_some() == has_previous));
+            assert_eq!(cursor.progress().is_some(), !has_previous, "only the last watcher completes the revision");
         }
         while cursor.has_work() {
             assert!(cursor.advance().await.unwrap().is_empty());
@@ -250,7 +246,7 @@ async fn unshared_copies_of_one_value_need_budget() {
     for mut unshared in [lagging, converting, watch(&subject, ["a", ""], 3)] {
         assert!(matches!(next_batch(&mut unshared).await, Err(watch::Error::NoMemory)));
     }
-    assert!(next_events(&mut synced).await[0].previous().is_some());
+    assert!(next_events(&mut synced).await[0].previous.is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -265,7 +261,7 @@ async fn revision_needs_budget_once_there_are_many_streams() {
     for stalled in &mut streams[..8] {
         let events = next_events(stalled).await;
         assert_eq!(events.len(), 2000);
-        previous_values.insert(std::ptr::from_ref(events[0].previous().unwrap()));
+        previous_values.insert(events[0].previous.as_ref().unwrap().as_ptr());
     }
     assert_eq!(previous_values.len(), 1, "streams share them");
     assert!(matches!(next_batch(&mut streams[8]).await, Err(watch::Error::NoMemory)));
@@ -282,16 +278,21 @@ async fn watcher_that_accepts_fragments_gets_revision_beyond_budget() {
         let mut cursor = watch(&subject, ["unrelated", ""], 0);
         cursor.watch(1, WatchSpec { fragment: true, ..spec(["1", "2"], 0) }).unwrap();
         subject.apply(delete("1", "2")).unwrap();
-        for key in 100..200 {
+        let (mut keys, mut responses) = (Vec::new(), 0);
+        while keys.len() < 100 {
             let Ok(WatchBatch::Events { revision, fragments, events, .. }) = next_batch(&mut cursor).await else {
                 panic!()
             };
+            assert!(events.iter().all(|event| event.previous.is_some()));
+            keys.extend(events.iter().map(key));
+            responses += 1;
             assert_eq!(
                 (revision, fragments),
-                if key < 199 { (101, Fragments::Continued) } else { (102, Fragments::Accepted) }
+                if keys.len() < 100 { (101, Fragments::Continued) } else { (102, Fragments::Accepted) }
             );
-            assert!(matches!(&events[..], [one] if one.event().key == key.to_string() && one.previous().is_some()));
         }
+        assert_eq!(keys, Vec::from_iter((100..200).map(|key| key.to_string())));
+        assert!(responses > 2);
     }
 }
 
@@ -316,21 +317,36 @@ async fn streams_that_are_not_polled_leave_history_to_others() {
     tokio::time::timeout(std::time::Duration::from_secs(30), next_events(&mut other)).await.unwrap();
 }
 
-#[test]
-fn revision_is_visited_in_order_across_blocks() {
-    let mut subject = TestStore::in_memory();
-    let keys: Vec<_> = (1500..2000).chain(1000..1500).map(|key| key.to_string()).collect();
-    let success = keys.iter().map(|key| put_op(key, &"v".repeat(1000))).collect();
-    subject.txn(pb::TxnRequest { success, ..Default::default() });
-    for range in [["1", "2"], ["1400", "1600"], ["1999", ""], ["0", "1001"], ["3", "\0"]] {
-        let (range, mut visited) = (spec(range, 0).range, Vec::new());
-        let rest = subject.store.visit_revision(Revision::new(2, 7), &range, &mut |event| {
-            visited.push(event.key);
-            Ok(ControlFlow::Continue(()))
-        });
-        assert_eq!(rest.unwrap(), None);
-        assert!(visited.iter().eq(keys[7..].iter().filter(|key| range.contains(key.as_bytes()))));
+#[tokio::test]
+async fn resumed_watchers_read_only_their_own_rows_and_share_them() {
+    let (mut subject, backend) = observe(MemoryBackend::default(), |_: &MemoryBackend| ());
+    subject.apply_all((0..2000).map(|number| put(&(number % 200).to_string(), "value")).collect());
+    let before = backend.rows_read.load(Ordering::Relaxed);
+    for _ in 0..5 {
+        let mut cursor = watch(&subject, ["unchanged", ""], 2);
+        cursor.watch(1, WatchSpec { prev_kv: false, ..spec(["7", ""], 2) }).unwrap();
+        assert_eq!(next_events(&mut cursor).await.len(), 10);
     }
+    assert_eq!(backend.rows_read.load(Ordering::Relaxed) - before, 10);
+}
+
+#[tokio::test]
+async fn revision_that_many_watchers_filter_out_is_matched_on_another_thread() {
+    let mut subject = TestStore::in_memory();
+    subject.apply_all((1000..3000).map(|key| put(&key.to_string(), "")).collect());
+    let mut cursor = watch(&subject, ["2999", ""], 0);
+    for id in 1..1000 {
+        cursor
+            .watch(id, WatchSpec { filters: Filters { no_put: false, no_delete: true }, ..spec(["1", "3"], 0) })
+            .unwrap();
+    }
+    subject.delete("1", "3");
+    {
+        let mut step = Box::pin(cursor.advance());
+        assert!(step.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(step.await.unwrap().is_empty());
+    }
+    assert_eq!(next_events(&mut cursor).await.len(), 1);
 }
 
 #[tokio::test]
@@ -346,7 +362,7 @@ async fn synced_watchers_share_revision_that_was_stored_in_parts_and_survive_its
     subject.put("z", "later");
     subject.apply(compact(3)).unwrap();
     let (one, other) = (next_events(&mut one).await, next_events(&mut other).await);
-    assert_eq!(one[0].event().kv.as_ptr(), other[0].event().kv.as_ptr());
+    assert_eq!(one[0].kv.as_ptr(), other[0].kv.as_ptr());
 }
 
 #[tokio::test]
@@ -358,10 +374,8 @@ async fn watcher_gets_revision_that_was_stored_in_parts_in_one_response() {
 
     let batches = cursor.advance().await.unwrap();
     let [WatchBatch::Events { revision: 3, events, .. }] = &batches[..] else { panic!("{batches:?}") };
-    let events: Vec<_> =
-        events.iter().map(|one| (one.revision(), one.event().key[0], one.previous().is_some())).collect();
+    let events: Vec<_> = events.iter().map(|one| (one.revision, key(one)[0], one.previous.is_some())).collect();
     assert_eq!(events, [(2, b'c', false), (3, b'b', false), (3, b'c', true), (3, b'd', false)]);
-    assert_eq!(subject.store.events(3, 3, 1, &|key| key == b"e").unwrap()[0].events.len(), 1);
 }
 
 #[test]

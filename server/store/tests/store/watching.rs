@@ -1,13 +1,26 @@
 //! Tests of live and historical watch events.
 
 use super::*;
+use proptest::prelude::*;
 use quorate_store::{
     kv::revision::Revision,
-    watch::{Cursor, Filters, History, Kind, Range, WatchBatch, WatchSpec},
+    watch::{Cursor, Event, Filters, History, Kind, Limit, Query, Range, WatchBatch, WatchSpec},
 };
 
+fn query(key: &str, range_end: &str) -> Query {
+    Query {
+        range: Range::from_request(bytes(key), bytes(range_end)).unwrap(),
+        filters: Filters::default(),
+        prev_kv: true,
+    }
+}
+
+fn all_events(subject: &TestStore, from: i64, to: i64) -> Vec<(Revision, Event)> {
+    subject.store.events(&query("\0", "\0"), Revision::new(from, 0), to, Limit::NONE).unwrap().list
+}
+
 #[test]
-fn history_returns_events_grouped_by_revision() {
+fn history_returns_events_with_their_previous_versions() {
     on_each_backend(|mut subject| {
         subject.put("a", "1"); // revision 2
         subject.put("a", "2"); // revision 3
@@ -16,13 +29,11 @@ fn history_returns_events_grouped_by_revision() {
             ..Default::default()
         };
         subject.txn(request); // revision 4
-        let frames = subject.store.events(2, 4, usize::MAX, &|_| true).unwrap();
-        assert_eq!(frames.iter().map(|frame| frame.revision).collect::<Vec<_>>(), [2, 3, 4]);
-        let [first] = &*frames[0].events else { panic!() };
+        let events = all_events(&subject, 2, 4);
+        assert!(events.iter().map(|(at, _)| (at.main, at.sub)).eq([(2, 0), (3, 0), (4, 0), (4, 1), (4, 2)]));
+        let [(_, first), (_, second), _, (_, deleted), (_, third)] = &events[..] else { panic!() };
         assert_eq!((first.kind, &first.key[..], first.create, first.prev), (Kind::Put, &b"a"[..], true, None));
-        let [second] = &*frames[1].events else { panic!() };
         assert_eq!((second.create, second.prev), (false, Some(Revision::new(2, 0))));
-        let [_, deleted, third] = &*frames[2].events else { panic!() };
         assert_eq!(
             (deleted.kind, &deleted.key[..], deleted.prev),
             (Kind::Delete, &b"a"[..], Some(Revision::new(3, 0)))
@@ -32,39 +43,55 @@ fn history_returns_events_grouped_by_revision() {
         assert!(third.create);
         let old = subject.store.kv_at(deleted.prev.unwrap()).unwrap().unwrap();
         assert_eq!(string(&EncodedKeyValue::from(old).decode().unwrap().value), "2");
-
-        // At least one whole revision is returned, even if it exceeds the size limit.
-        assert_eq!(subject.store.events(2, 4, 1, &|_| true).unwrap().len(), 1);
-        assert_eq!(subject.store.events(4, 4, 1, &|_| true).unwrap()[0].events.len(), 3);
-        assert!(subject.store.events(5, 9, 1, &|_| true).unwrap().is_empty());
+        assert!(all_events(&subject, 5, 9).is_empty());
     });
 }
 
-#[test]
-fn live_and_historical_events_match_for_put_and_delete_in_txn() {
-    on_each_backend(|mut subject| {
-        let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
-        let spec = WatchSpec {
-            range: Range::Key(bytes("a")),
-            start_revision: 0,
-            filters: Filters::default(),
-            prev_kv: false,
-            fragment: false,
-            progress_notify: false,
-        };
-        cursor.watch(0, spec).unwrap();
-        subject.put("a", "1"); // revision 2
-        let success = vec![put_op("a", "2"), delete_op("a", "")];
-        subject.txn(pb::TxnRequest { success, ..Default::default() }); // revision 3
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let batches = runtime.block_on(cursor.advance()).unwrap();
-        let [WatchBatch::Events { events, .. }] = &batches[..] else { panic!() };
-        let live: Vec<_> = events.iter().map(|delivery| delivery.event().clone()).collect();
-        let before = Some(Revision::new(2, 0));
-        assert_eq!(live.iter().map(|event| event.prev).collect::<Vec<_>>(), [None, before, before]);
-        let frames = subject.store.events(2, 3, usize::MAX, &|_| true).unwrap();
-        assert!(frames.iter().flat_map(|frame| frame.events.iter()).eq(&live));
+#[tokio::test]
+async fn live_and_historical_events_match_for_put_and_delete_in_txn() {
+    let mut subject = TestStore::in_memory();
+    let watch = |subject: &TestStore| {
+        let (mut cursor, Query { range, filters, prev_kv }) = (cursor(subject), query("a", ""));
+        cursor.watch(0, WatchSpec { range, start_revision: 2, filters, prev_kv, fragment: false }).unwrap();
+        cursor
+    };
+    let mut live = watch(&subject);
+    subject.put("a", "1"); // revision 2
+    let success = vec![put_op("a", "2"), delete_op("a", "")];
+    subject.txn(pb::TxnRequest { success, ..Default::default() }); // revision 3
+    let batches = [live.advance().await.unwrap(), watch(&subject).advance().await.unwrap()];
+    let [[WatchBatch::Events { events, .. }], [WatchBatch::Events { events: historical, .. }]] =
+        batches.each_ref().map(|batches| &batches[..])
+    else {
+        panic!("{batches:?}")
+    };
+    let before = Some(&events[0].kv);
+    assert!(events.iter().map(|event| event.previous.as_ref()).eq([None, before, before]));
+    assert_eq!(events, historical);
+}
+
+#[tokio::test]
+async fn stream_has_no_work_for_events_that_its_filters_drop() {
+    let mut subject = TestStore::in_memory();
+    let mut cursor = cursor(&subject);
+    let spec = |no_put| {
+        let (range, filters) = (query("a", "").range, Filters { no_put, no_delete: false });
+        WatchSpec { range, start_revision: 0, filters, prev_kv: false, fragment: false }
+    };
+    cursor.watch(1, spec(true)).unwrap();
+    subject.put("a", "1");
+    assert!(!cursor.has_work());
+    cursor.watch(2, spec(false)).unwrap();
+    subject.apply_all(vec![put("a", "2"), delete("a", "")]);
+    let received = cursor.advance().await.unwrap().into_iter().map(|batch| match batch {
+        WatchBatch::Events { watch_id, events, .. } => (watch_id, events.len()),
+        WatchBatch::Compacted { .. } => panic!("{batch:?}"),
     });
+    assert_eq!(Vec::from_iter(received), [(2, 2), (1, 1)]);
+}
+
+fn cursor(subject: &TestStore) -> Cursor {
+    Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()))
 }
 
 #[test]
@@ -74,12 +101,48 @@ fn history_keeps_delete_at_compact_revision_without_prev_kv() {
         subject.delete("a", "");
         subject.put("b", "1");
         subject.compact(3);
-        let frames = subject.store.events(3, 4, usize::MAX, &|_| true).unwrap();
-        assert_eq!(frames.len(), 2);
-        let event = &frames[0].events[0];
+        let [(_, event), _] = &all_events(&subject, 3, 4)[..] else { panic!() };
         assert_eq!((event.kind, event.prev), (Kind::Delete, None));
         assert_eq!(subject.store.kv_at(Revision::new(2, 0)).unwrap(), None);
     });
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    /// Ranges of up to 6,000 keys are read by key, by a scan, or by both in turn.
+    #[test]
+    fn pages_of_any_query_and_limit_add_up_to_its_events(
+        writes in prop::collection::vec((0..6000usize, prop_oneof![1..4usize, 1..900usize], 0..4u8), 1..40),
+        reads in prop::collection::vec((0..6000usize, 1..6000usize, 0..4u8, 1..200_000usize, 3..40i64), 8),
+    ) {
+        let (mut subject, key) = (TestStore::in_memory(), |number: usize| format!("{number:05}"));
+        let puts = |keys: std::ops::Range<usize>| keys.rev().map(|number| put_op(&key(number), "value")).collect();
+        subject.txn(pb::TxnRequest { success: puts(0..6000), ..Default::default() });
+        for (first, count, kind) in writes {
+            let mut success: Vec<_> = if kind == 0 { Vec::new() } else { puts(first..first + count) };
+            success.extend((kind < 2).then(|| delete_op(&key(first), &key(first + count))));
+            subject.txn(pb::TxnRequest { success, ..Default::default() });
+        }
+        let to = subject.store.revision();
+        let all = all_events(&subject, 3, to);
+        for (first, count, filter, bytes, from) in reads {
+            let filters = Filters { no_put: filter == 0, no_delete: filter == 1 };
+            let query = Query { filters, ..query(&key(first), &key(first + count)) };
+            let limit = Limit { between_revisions_bytes: bytes / 4, within_revision_bytes: bytes };
+            let (mut read, mut rest) = (Vec::new(), Some(Revision::new(from, 0)));
+            while let Some(from) = rest {
+                let page = subject.store.events(&query, from, to, limit).unwrap();
+                prop_assert!(page.list.len() <= bytes / 160 + 1 && page.rest.is_none_or(|rest| rest > from));
+                read.extend(page.list);
+                rest = page.rest;
+            }
+            let is_wanted = |(at, event): &&(Revision, Event)| {
+                at.main >= from && query.range.contains(&event.key) && !filters.excludes(event.kind)
+            };
+            prop_assert!(read.iter().eq(all.iter().filter(is_wanted)));
+        }
+    }
 }
 
 #[test]

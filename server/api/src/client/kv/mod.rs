@@ -187,6 +187,9 @@ impl Service {
         let mut response =
             self.reads.timed(Operation::Range, ranged, client, describe, read_timer::describe_range_response).await?;
         self.member.fill_header(&mut response.message.header);
+        if let Some(header) = response.message.header.filter(|_| !request.serializable) {
+            self.member.watched_reads().record(&request.key, header.revision);
+        }
         Ok(response)
     }
 

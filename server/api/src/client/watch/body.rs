@@ -29,6 +29,8 @@ use crate::coop;
 
 /// Size at which a frame is sent. A larger key-value pair is a frame of its own, and isn't copied.
 const FRAME_BYTES: usize = 32 << 10;
+/// The tag and the length of an event within a frame.
+const MAX_FIELD_HEADER_BYTES: usize = 4;
 const EVENTS_TAG: u32 = 11;
 const KV_TAG: u32 = 2;
 const PREV_KV_TAG: u32 = 3;
@@ -84,7 +86,14 @@ impl Frames {
     }
 
     fn encode(&mut self, mut event: Event) {
-        self.start_field(EVENTS_TAG, event.encoded_len());
+        let bytes = event.encoded_len();
+        let spare_bytes = self.buffer.capacity() - self.buffer.len();
+        // A buffer that grows would copy its events again.
+        if self.is_large && (spare_bytes..FRAME_BYTES).contains(&(bytes + MAX_FIELD_HEADER_BYTES)) {
+            self.flush();
+            self.buffer.reserve(FRAME_BYTES);
+        }
+        self.start_field(EVENTS_TAG, bytes);
         let pairs = [(KV_TAG, event.kv.take()), (PREV_KV_TAG, event.prev_kv.take())];
         event.encode_raw(&mut self.buffer);
         for (tag, pair) in pairs.into_iter().filter_map(|(tag, pair)| Some((tag, pair?.into_bytes()))) {

@@ -1,4 +1,6 @@
-//! Builds and fragments `WatchResponse` messages.
+//! Builds and fragments `WatchResponse` messages, for a member and for the gRPC proxy.
+
+use std::collections::VecDeque;
 
 use prost::Message;
 use quorate_proto::EncodedKeyValue;
@@ -7,60 +9,62 @@ use quorate_proto::served::mvccpb::Event;
 use quorate_proto::served::mvccpb::event::EventType;
 use quorate_store::watch::{Delivery, Fragments, Kind, WatchBatch};
 
-use super::HeaderFn;
-
 /// Watcher id in messages that don't belong to an existing watcher.
-pub(super) const NO_WATCHER: i64 = -1;
+pub const NO_WATCHER: i64 = -1;
 
 /// Returns a progress notification for one watcher or for the whole stream.
-pub(super) fn progress(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::WatchResponse {
-    pb::WatchResponse { header: Some(header(revision)), watch_id, ..Default::default() }
+pub fn progress(header: pb::ResponseHeader, watch_id: i64) -> pb::WatchResponse {
+    pb::WatchResponse { header: Some(header), watch_id, ..Default::default() }
 }
 
-pub(super) fn created(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::WatchResponse {
-    pb::WatchResponse { created: true, ..progress(header, watch_id, revision) }
+pub fn created(header: pb::ResponseHeader, watch_id: i64) -> pb::WatchResponse {
+    pb::WatchResponse { created: true, ..progress(header, watch_id) }
 }
 
 /// Returns the response to a rejected create request: `created` and `canceled` are both set.
-pub(super) fn refused(header: &HeaderFn, revision: i64, reason: String) -> pb::WatchResponse {
-    pb::WatchResponse { canceled: true, cancel_reason: reason, ..created(header, NO_WATCHER, revision) }
+pub fn refused(header: pb::ResponseHeader, start_revision: i64, reason: String) -> pb::WatchResponse {
+    let header = pb::ResponseHeader { revision: before_start(header.revision, start_revision), ..header };
+    pb::WatchResponse { canceled: true, cancel_reason: reason, ..created(header, NO_WATCHER) }
 }
 
-pub(super) fn canceled(header: &HeaderFn, watch_id: i64, revision: i64) -> pb::WatchResponse {
-    pb::WatchResponse { canceled: true, ..progress(header, watch_id, revision) }
+pub fn canceled(header: pb::ResponseHeader, watch_id: i64) -> pb::WatchResponse {
+    pb::WatchResponse { canceled: true, ..progress(header, watch_id) }
 }
 
-/// Returns the messages for a batch. There is only one, unless the watcher accepts fragments and the batch reaches
-/// `limit_bytes`.
-pub(super) fn batch(header: &HeaderFn, batch: WatchBatch, limit_bytes: usize) -> Vec<pb::WatchResponse> {
+/// Adds the messages for a batch. There is only one, unless the watcher accepts fragments and the batch reaches
+/// `limit_bytes`. Only the revision of `header` is replaced.
+pub(super) fn add_batch(
+    header: pb::ResponseHeader,
+    batch: WatchBatch,
+    limit_bytes: usize,
+    messages: &mut VecDeque<pb::WatchResponse>,
+) {
+    let at = |revision| pb::ResponseHeader { revision, ..header };
     match batch {
         // etcd's clients expect revision 0 here, and no reason.
         WatchBatch::Compacted { watch_id, compact_revision } => {
-            vec![pb::WatchResponse { compact_revision, ..canceled(header, watch_id, 0) }]
+            messages.push_back(pb::WatchResponse { compact_revision, ..canceled(at(0), watch_id) });
         }
         WatchBatch::Events { watch_id, revision, fragments, events } => {
-            let events = events.iter().map(event).collect();
             let response = pb::WatchResponse {
-                events,
+                events: events.into_iter().map(event).collect(),
                 fragment: fragments == Fragments::Continued,
-                ..progress(header, watch_id, revision)
+                ..progress(at(revision), watch_id)
             };
-            if fragments == Fragments::Refused { vec![response] } else { into_fragments(response, limit_bytes) }
+            match fragments {
+                Fragments::Refused => messages.push_back(response),
+                Fragments::Accepted | Fragments::Continued => messages.extend(into_fragments(response, limit_bytes)),
+            }
         }
     }
 }
 
-fn event(delivery: &Delivery) -> Event {
-    let event = delivery.event();
-    let kind = match event.kind {
+fn event(Delivery { revision: _, kind, kv, previous }: Delivery) -> Event {
+    let kind = match kind {
         Kind::Put => EventType::Put,
         Kind::Delete => EventType::Delete,
     };
-    Event {
-        r#type: kind.into(),
-        kv: Some(EncodedKeyValue::from(event.kv.clone())),
-        prev_kv: delivery.previous().cloned().map(EncodedKeyValue::from),
-    }
+    Event { r#type: kind.into(), kv: Some(EncodedKeyValue::from(kv)), prev_kv: previous.map(EncodedKeyValue::from) }
 }
 
 /// Splits a message into fragments of less than `limit_bytes`. Each fragment has at least one event, and all fragments

@@ -17,7 +17,7 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 
 use super::send_timer::SendTimer;
 use super::session::Session;
-use super::{body, termination};
+use super::{Reads, body, termination};
 use crate::client::InProcess;
 use crate::status;
 
@@ -60,7 +60,7 @@ pub trait Authorizer: Send + Sync + 'static {
     fn recheck(&self, caller: &StreamContext, range: &Range) -> Result<(), Status>;
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Options {
     /// Interval of progress notifications for idle watchers that set `progress_notify`. Each stream adds up to 10%
     /// jitter. Default 10 min, minimum 100 ms.
@@ -70,6 +70,8 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// How long a require-leader stream stays open without a leader: three election timeouts, by default 3 s.
     pub no_leader_timeout: Duration,
+    /// Where the KV service records its linearizable reads.
+    pub reads: Arc<Reads>,
 }
 
 impl Default for Options {
@@ -78,6 +80,7 @@ impl Default for Options {
             progress_interval: Duration::from_secs(600),
             max_request_bytes: 1536 << 10,
             no_leader_timeout: Duration::from_secs(3),
+            reads: Arc::default(),
         }
     }
 }
@@ -180,7 +183,7 @@ mod tests {
     use tonic::Code;
 
     use crate::client::watch::Options;
-    use crate::client::watch::test_member::{TestMember, all_keys, mod_revisions, revision, single_key};
+    use crate::client::watch::test_member::{TestMember, TestStream, all_keys, mod_revisions, revision, single_key};
 
     #[tokio::test]
     async fn watch_without_start_revision_gets_only_new_events() {
@@ -448,6 +451,70 @@ mod tests {
         }
     }
 
+    /// Returns a cache of the prefix `pods/` that has requested progress at revision 2, beside a plain watcher.
+    async fn waiting_cache(member: &TestMember) -> TestStream {
+        let mut stream = member.watch().await;
+        let pods = client::WatchCreateRequest { range_end: "pods0".into(), ..single_key("pods/") };
+        stream.create(client::WatchCreateRequest { progress_notify: true, ..pods.clone() }).await;
+        stream.create(pods).await;
+        member.put("other", "1");
+        stream.request_progress().await;
+        assert_eq!(reports(&mut stream, 1).await, [(-1, 2)]);
+        stream
+    }
+
+    /// Returns the watch IDs and revisions of the messages in this time.
+    async fn reports(stream: &mut TestStream, ms: u64) -> Vec<(i64, i64)> {
+        let (end, mut all) = (tokio::time::Instant::now() + Duration::from_millis(ms), Vec::new());
+        while let Ok(response) = tokio::time::timeout_at(end, stream.next()).await {
+            all.push((response.watch_id, revision(&response)));
+        }
+        all
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn cache_gets_progress_after_a_read_of_its_prefix_and_only_then() {
+        let options = Options::default();
+        let (reads, member) = (options.reads.clone(), TestMember::start(store::Options::default(), options).await);
+        let mut stream = waiting_cache(&member).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        for (key, at, expected) in [("pods/a", 3, &[][..]), ("pods", 4, &[(0, 4)]), ("pods/", 5, &[(0, 5)])] {
+            member.put("other", "1");
+            reads.record(key.as_bytes(), at);
+            assert_eq!(reports(&mut stream, 2).await, expected, "{key}");
+        }
+        reads.record(b"pods", 5);
+        stream.request_progress().await;
+        assert_eq!(reports(&mut stream, 2).await, [(-1, 5)]);
+        member.put("other", "1");
+        assert_eq!(reports(&mut stream, 200).await, [], "this client reads from this member");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn cache_that_reads_from_other_members_follows_revisions_at_a_bounded_rate_for_a_while() {
+        let member = TestMember::with_defaults().await;
+        let (mut stream, mut all) = (waiting_cache(&member).await, Vec::new());
+        for _ in 0..200 {
+            member.put("other", "1");
+            all.extend(reports(&mut stream, 1).await);
+        }
+        assert!((20..=28).contains(&all.len()) && all.iter().all(|(id, at)| *id == 0 && *at <= 113), "{all:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn prompt_progress_follows_the_events_of_its_revision() {
+        let options = Options::default();
+        let (reads, member) = (options.reads.clone(), TestMember::start(store::Options::default(), options).await);
+        let mut stream = waiting_cache(&member).await;
+        stream.cancel(1).await;
+        assert_eq!(reports(&mut stream, 1000).await, [(1, 2)]);
+        let unpublished = [&b"pods/a"[..], b"other"].map(|key| member.store.write(&[(key, Some(b"1"))]).unwrap());
+        reads.record(b"pods", 4);
+        assert_eq!(reports(&mut stream, 10).await, []);
+        member.hub.publish(unpublished.into());
+        assert_eq!(reports(&mut stream, 10).await, [(0, 3), (0, 4)]);
+    }
+
     #[tokio::test]
     async fn slow_watcher_gets_all_events_after_ring_buffer_overflows() {
         let options = store::Options { ring_bytes: 100_000, ..Default::default() };
@@ -546,11 +613,14 @@ mod tests {
         // Too much for the connection's buffers.
         let (keys, value): (Vec<_>, _) = ((0..40).map(|number| format!("k{number}")).collect(), "v".repeat(200 << 10));
         member.write(&keys.iter().map(|key| (&key[..], Some(&value[..]))).collect::<Vec<_>>());
-        assert!(stream.next().await.fragment);
+        let first = stream.next().await;
+        assert!(first.fragment);
         stream.cancel(0).await;
-        for left in (0..39).rev() {
+        let mut left = keys.len() - first.events.len();
+        while left > 0 {
             let response = stream.next().await;
-            assert_eq!((response.events.len(), response.fragment, revision(&response) == 1), (1, left > 0, left > 0));
+            left -= response.events.len();
+            assert_eq!((response.canceled, response.fragment, revision(&response) == 1), (false, left > 0, left > 0));
         }
         assert!(stream.next().await.canceled);
     }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -12,10 +11,10 @@ use quorate_proto::go_status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
-use quorate_store::watch::{CreateError, Cursor, Delivery, Filters, Range, WatchBatch, WatchSpec};
-use tokio::time::{Instant, Sleep};
+use quorate_store::watch::{CreateError, Cursor, Filters, Range, WatchBatch, WatchSpec};
 use tonic::{Code, Status, Streaming};
 
+use super::progress::Progress;
 use super::send_timer::SendTimer;
 use super::service::Shared;
 use super::{Admitted, StreamContext, responses};
@@ -23,7 +22,8 @@ use crate::client::decode_error;
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
-const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// A client that resumes creates all its watchers at once. Those that are created together catch up together.
+const MAX_REQUESTS_PER_STEP: usize = 256;
 
 pub(super) struct Session {
     shared: Arc<Shared>,
@@ -37,20 +37,12 @@ pub(super) struct Session {
     requests: Option<Streaming<pb::WatchRequest>>,
     /// Responses waiting to be sent. To bound memory, the next batch of events is read only when this queue is empty.
     responses: VecDeque<pb::WatchResponse>,
-    /// Revision of a progress request. The response is sent after all events up to this revision.
-    progress_target: Option<i64>,
-    /// Timer for periodic progress messages; present if a watcher has requested them.
-    progress_timer: Option<ProgressTimer>,
+    progress: Progress,
     end: Pin<Box<dyn Future<Output = Status> + Send>>,
     ended: bool,
     /// Whether the last response was a fragment that continues.
     is_within_revision: bool,
     send_timer: SendTimer,
-}
-
-struct ProgressTimer {
-    interval: Duration,
-    sleep: Pin<Box<Sleep>>,
 }
 
 impl Session {
@@ -70,8 +62,7 @@ impl Session {
             counted: HashMap::new(),
             requests: Some(requests),
             responses: VecDeque::new(),
-            progress_target: None,
-            progress_timer: None,
+            progress: Progress::default(),
             end,
             ended: false,
             is_within_revision: false,
@@ -109,8 +100,7 @@ impl Session {
                 self.queue(batches);
                 continue;
             }
-            if self.cancel_unauthorized(&mut Vec::new())? || self.send_requested_progress() || self.send_due_progress()
-            {
+            if self.cancel_unauthorized(&mut Vec::new())? || self.report_progress() {
                 continue;
             }
             if self.cursor.has_work() {
@@ -123,18 +113,18 @@ impl Session {
         }
     }
 
-    /// Handles a client request if one has arrived, then reads the next batch of events for this stream's watchers.
+    /// Handles the requests that have arrived, then reads the next batch of events for this stream's watchers.
     async fn step(&mut self) -> Result<(), Status> {
-        if self.progress_target.is_none()
-            && let Some(request) = next_request(&mut self.requests).now_or_never()
-        {
+        for _ in 0..MAX_REQUESTS_PER_STEP {
+            let next = (!self.progress.has_request()).then(|| next_request(&mut self.requests).now_or_never());
+            let Some(request) = next.flatten() else { break };
             self.handle(request?).await;
         }
         let mut batches = self.advance().await?;
         // The store publishes permissions before events, so this check covers every change that precedes the events.
         self.cancel_unauthorized(&mut batches)?;
         self.queue(batches);
-        if self.responses.is_empty() {
+        if self.responses.is_empty() && self.cursor.has_work() {
             tokio::task::yield_now().await;
         }
         Ok(())
@@ -156,25 +146,16 @@ impl Session {
     }
 
     async fn wait(&mut self) -> Result<(), Status> {
-        if let Some(target) = self.progress_target {
-            // A progress request is waiting for revision `target`. The store has applied that revision, but may not
-            // have published its events to watchers yet. Ask to be woken at the next publication.
-            self.cursor.wake_at_publication();
-            if self.cursor.position() >= target {
-                return Ok(());
-            }
+        if self.progress.prepare_to_wait(&mut self.cursor) {
+            return Ok(());
         }
+        let has_request = self.progress.has_request();
         tokio::select! {
             biased;
             status = &mut self.end => return Err(status),
-            request = next_request(&mut self.requests), if self.progress_target.is_none() => self.handle(request?).await,
+            request = next_request(&mut self.requests), if !has_request => self.handle(request?).await,
             () = self.cursor.woken() => {}
-            () = async {
-                match &mut self.progress_timer {
-                    Some(timer) => timer.sleep.as_mut().await,
-                    None => std::future::pending().await,
-                }
-            } => {}
+            () = self.progress.woken() => {}
         }
         Ok(())
     }
@@ -182,7 +163,7 @@ impl Session {
     /// Cancels the watchers that have lost their permission, and removes their events from `unsent`. Returns whether
     /// there were any.
     fn cancel_unauthorized(&mut self, unsent: &mut Vec<WatchBatch>) -> Result<bool, Status> {
-        let Shared { authorizer, header, .. } = &*self.shared;
+        let authorizer = &self.shared.authorizer;
         let version = authorizer.version();
         if std::mem::replace(&mut self.authorized_version, version) == version {
             return Ok(false);
@@ -198,32 +179,44 @@ impl Session {
         let mut first_withheld = HashMap::new();
         unsent.retain(|batch| match batch {
             WatchBatch::Events { watch_id, events, .. } if refused.contains_key(watch_id) => {
-                first_withheld.entry(*watch_id).or_insert(events.first().map_or(0, Delivery::revision));
+                first_withheld.entry(*watch_id).or_insert(events.first().map_or(0, |first| first.revision));
                 false
             }
             _ => true,
         });
         let has_refused = !refused.is_empty();
         for (id, cancel_reason) in refused {
-            self.counted.remove(&id);
+            self.forget(id);
             let delivered = self.cursor.cancel(id).unwrap_or_default();
             let revision = first_withheld.get(&id).map_or(delivered, |first| first - 1);
-            self.responses.push_back(pb::WatchResponse { cancel_reason, ..responses::canceled(header, id, revision) });
+            let canceled = responses::canceled(self.header(revision), id);
+            self.responses.push_back(pb::WatchResponse { cancel_reason, ..canceled });
         }
         Ok(has_refused)
     }
 
     fn queue(&mut self, batches: Vec<WatchBatch>) {
         let limit_bytes = self.shared.options.max_request_bytes + MESSAGE_OVERHEAD_BYTES;
+        let (mut header, mut events) = (None, 0);
         for batch in batches {
-            if let WatchBatch::Compacted { watch_id, .. } = &batch {
-                self.counted.remove(watch_id);
+            match &batch {
+                WatchBatch::Events { events: batch, .. } => events += batch.len() as i64,
+                WatchBatch::Compacted { watch_id, .. } => self.forget(*watch_id),
             }
-            let responses = responses::batch(&self.shared.header, batch, limit_bytes);
-            let events: usize = responses.iter().map(|response| response.events.len()).sum();
-            self.cursor.hub().counters().add_pending_events(events as i64);
-            self.responses.extend(responses);
+            let header = *header.get_or_insert_with(|| self.header(0));
+            responses::add_batch(header, batch, limit_bytes, &mut self.responses);
         }
+        self.cursor.hub().counters().add_pending_events(events);
+    }
+
+    fn header(&self, revision: i64) -> pb::ResponseHeader {
+        (self.shared.header)(revision)
+    }
+
+    /// Call it for each watcher that the cursor has removed.
+    fn forget(&mut self, watch_id: i64) {
+        self.counted.remove(&watch_id);
+        self.progress.remove(watch_id);
     }
 
     async fn handle(&mut self, request: Option<pb::WatchRequest>) {
@@ -235,31 +228,33 @@ impl Session {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(cancel)) => {
                 if let Some(revision) = self.cursor.cancel(cancel.watch_id) {
-                    self.counted.remove(&cancel.watch_id);
-                    self.responses.push_back(responses::canceled(&self.shared.header, cancel.watch_id, revision));
+                    self.forget(cancel.watch_id);
+                    self.responses.push_back(responses::canceled(self.header(revision), cancel.watch_id));
                 }
             }
             // Report progress up to the store's current revision. The client may have just seen that revision in a
             // range response, and be waiting for its watch to catch up with it.
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.progress_target = Some(self.shared.history.revision().max(self.cursor.hub().revision()));
+                let revision = self.shared.history.revision().max(self.cursor.hub().revision());
+                self.progress.request(revision, &self.shared.options.reads);
             }
             None => tracing::debug!("ignoring a watch request of unknown kind"),
         }
     }
 
     async fn create(&mut self, create: pb::WatchCreateRequest) {
-        let start_revision = create.start_revision;
+        let pb::WatchCreateRequest { start_revision, progress_notify, .. } = create;
         let response = match self.validate(create).await {
-            Ok((watch_id, interest, counted)) => {
-                if interest.progress_notify && self.progress_timer.is_none() {
-                    self.progress_timer = Some(ProgressTimer::new(self.shared.options.progress_interval));
-                }
+            Ok((watch_id, spec, counted)) => {
+                let notified_key = progress_notify.then(|| spec.range.as_request().0.clone());
                 self.cursor.is_root = counted.is_root;
-                match self.cursor.watch(watch_id, interest) {
+                match self.cursor.watch(watch_id, spec) {
                     Ok(created) => {
                         self.counted.insert(created.watch_id, counted);
-                        responses::created(&self.shared.header, created.watch_id, created.revision)
+                        if let Some(key) = notified_key {
+                            self.progress.add(created.watch_id, key, self.shared.options.progress_interval);
+                        }
+                        responses::created(self.header(created.revision), created.watch_id)
                     }
                     Err(refusal) => {
                         if refusal != CreateError::DuplicateId {
@@ -275,8 +270,7 @@ impl Session {
     }
 
     fn refused(&self, start_revision: i64, reason: String) -> pb::WatchResponse {
-        let revision = responses::before_start(self.cursor.hub().revision(), start_revision);
-        responses::refused(&self.shared.header, revision, reason)
+        responses::refused(self.header(self.cursor.hub().revision()), start_revision, reason)
     }
 
     /// Checks a request in etcd's order. The error is the cancel reason for the watcher.
@@ -291,51 +285,22 @@ impl Session {
             return Err("mvcc: watcher range is empty".to_owned());
         };
         let drops = |kind: FilterType| create.filters.contains(&i32::from(kind));
-        let interest = WatchSpec {
+        let spec = WatchSpec {
             range,
             start_revision: create.start_revision,
             filters: Filters { no_put: drops(FilterType::Noput), no_delete: drops(FilterType::Nodelete) },
             prev_kv: create.prev_kv,
             fragment: create.fragment,
-            progress_notify: create.progress_notify,
         };
-        Ok((create.watch_id, interest, counted))
+        Ok((create.watch_id, spec, counted))
     }
 
-    /// Responds to a progress request after all events up to its revision were sent. The request is dropped without a
-    /// response if the stream has no watchers, or if one of them lags or starts in the future.
-    fn send_requested_progress(&mut self) -> bool {
-        let Some(target) = self.progress_target else { return false };
-        if self.cursor.position() < target {
-            return false;
+    /// Queues the progress messages that are due, and returns whether there were any.
+    fn report_progress(&mut self) -> bool {
+        for (watch_id, revision) in self.progress.take_due(&mut self.cursor) {
+            self.responses.push_back(responses::progress(self.header(revision), watch_id));
         }
-        self.progress_target = None;
-        let Some(revision) = self.cursor.progress() else { return false };
-        self.responses.push_back(responses::progress(&self.shared.header, responses::NO_WATCHER, revision));
-        true
-    }
-
-    /// Sends periodic progress messages if they are due.
-    fn send_due_progress(&mut self) -> bool {
-        let Some(timer) = &mut self.progress_timer else { return false };
-        let now = Instant::now();
-        if now < timer.sleep.deadline() {
-            return false;
-        }
-        timer.sleep.as_mut().reset(now + timer.interval);
-        let due = self.cursor.progress_notify_ids();
-        let revision = self.cursor.position();
-        self.responses.extend(due.into_iter().map(|id| responses::progress(&self.shared.header, id, revision)));
         !self.responses.is_empty()
-    }
-}
-
-impl ProgressTimer {
-    fn new(interval: Duration) -> Self {
-        let interval = interval.max(MIN_PROGRESS_INTERVAL);
-        // Add jitter, so that the streams of a restarted client aren't all notified at the same time.
-        let interval = interval + interval.mul_f64(rand::random_range(0.0..0.1));
-        Self { interval, sleep: Box::pin(tokio::time::sleep(interval)) }
     }
 }
 

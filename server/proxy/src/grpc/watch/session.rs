@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, stream};
-use quorate_api::client::watch::{before_start, into_fragments, mod_revision};
+use quorate_api::client::watch::CreateError;
+use quorate_api::client::watch::responses::{self, NO_WATCHER, before_start, into_fragments, mod_revision};
 use quorate_api::status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
@@ -20,8 +21,6 @@ use super::subscriber::{Delivery, Notification, Subscriber, WatchSpec, WatcherHa
 
 /// Maximum number of messages queued for one client, for all its watchers together.
 const QUEUED_MESSAGES: usize = 64;
-/// Watcher id in messages that belong to no single watcher.
-const NO_WATCHER: i64 = -1;
 /// Maximum size of a response to a watcher with `fragment` set, unless it has only one event. This is etcd's default.
 const FRAGMENT_BYTES: usize = 2 << 20;
 
@@ -64,6 +63,8 @@ struct Session {
     deliveries: mpsc::Sender<Delivery>,
     /// Watchers by [`WatcherHandle::number`].
     watchers: HashMap<u64, Watcher>,
+    /// The same numbers, by watch ID.
+    numbers: HashMap<i64, u64>,
     next_id: i64,
     replies: VecDeque<pb::WatchResponse>,
     progress: Option<PendingProgress>,
@@ -103,6 +104,7 @@ impl Session {
             queue,
             deliveries,
             watchers: HashMap::new(),
+            numbers: HashMap::new(),
             next_id: 0,
             replies: VecDeque::new(),
             progress: None,
@@ -144,16 +146,15 @@ impl Session {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(cancel)) => {
-                let found = self.watchers.iter().find(|(_, watcher)| watcher.id == cancel.watch_id);
-                if let Some((number, revision)) = found.map(|(number, watcher)| (*number, watcher.revision)) {
-                    let canceled = pb::WatchResponse { canceled: true, ..self.message(cancel.watch_id, revision) };
-                    self.replies.push_back(canceled);
+                if let Some(&number) = self.numbers.get(&cancel.watch_id) {
+                    let header = self.header_at(self.watchers[&number].revision);
+                    self.replies.push_back(responses::canceled(header, cancel.watch_id));
                     self.remove(number);
                 }
             }
             Some(RequestUnion::ProgressRequest(_)) if self.watchers.is_empty() => {
                 self.header = self.service.hub.header(&self.headers).await?;
-                self.replies.push_back(self.message(NO_WATCHER, self.revision()));
+                self.replies.push_back(responses::progress(self.header.unwrap_or_default(), NO_WATCHER));
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.progress =
@@ -166,7 +167,7 @@ impl Session {
     }
 
     async fn create(&mut self, create: pb::WatchCreateRequest) {
-        let is_used = |id: i64| self.watchers.values().any(|watcher| watcher.id == id);
+        let is_used = |id: i64| self.numbers.contains_key(&id);
         let id = match create.watch_id {
             0 => {
                 while is_used(self.next_id) {
@@ -175,14 +176,8 @@ impl Session {
                 self.next_id
             }
             id if is_used(id) => {
-                let reason = "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
-                let refused = pb::WatchResponse {
-                    created: true,
-                    canceled: true,
-                    cancel_reason: reason,
-                    ..self.message(NO_WATCHER, before_start(self.revision(), create.start_revision))
-                };
-                self.replies.push_back(refused);
+                let (header, reason) = (self.header.unwrap_or_default(), CreateError::DuplicateId.to_string());
+                self.replies.push_back(responses::refused(header, create.start_revision, reason));
                 return;
             }
             id => id,
@@ -198,6 +193,7 @@ impl Session {
         let spec =
             WatchSpec { key, range_end, filters, prev_kv, progress_notify, fragment, headers: self.headers.clone() };
         let handle = WatcherHandle::new();
+        self.numbers.insert(id, handle.number);
         self.watchers
             .insert(handle.number, Watcher { id, handle: handle.clone(), fragment, start_revision, revision: 0 });
         // A progress response covers all watchers of the stream, so a pending one must wait for this watcher too.
@@ -220,7 +216,7 @@ impl Session {
                 self.header = header;
                 let revision = before_start(header.unwrap_or_default().revision, watcher.start_revision);
                 watcher.revision = revision;
-                self.replies.push_back(pb::WatchResponse { created: true, ..self.message(id, revision) });
+                self.replies.push_back(responses::created(self.header_at(revision), id));
             }
             Notification::Message { message, from } => {
                 self.header = message.header;
@@ -230,7 +226,7 @@ impl Session {
                         true => (NO_WATCHER, before_start(revision, watcher.start_revision)),
                         false => (id, revision.min(watcher.revision)),
                     };
-                    let header = self.message(watch_id, revision).header;
+                    let header = Some(self.header_at(revision));
                     self.replies.push_back(pb::WatchResponse { header, watch_id, ..(*message).clone() });
                     self.remove(watcher_number);
                     return Ok(());
@@ -242,7 +238,7 @@ impl Session {
                 }
                 let revision = events.last().and_then(mod_revision).unwrap_or(revision);
                 watcher.revision = revision;
-                let whole = pb::WatchResponse { events, ..self.message(id, revision) };
+                let whole = pb::WatchResponse { events, ..responses::progress(self.header_at(revision), id) };
                 match fragment {
                     true => self.replies.extend(into_fragments(whole, FRAGMENT_BYTES)),
                     false => self.replies.push_back(whole),
@@ -266,8 +262,7 @@ impl Session {
         if let Some(progress) = self.progress.take_if(|progress| progress.remaining.is_empty())
             && let Some(lowest) = progress.lowest
         {
-            let response = pb::WatchResponse { header: Some(lowest), watch_id: NO_WATCHER, ..Default::default() };
-            self.replies.push_back(response);
+            self.replies.push_back(responses::progress(lowest, NO_WATCHER));
         }
     }
 
@@ -275,6 +270,7 @@ impl Session {
     /// to it.
     fn remove(&mut self, number: u64) {
         if let Some(watcher) = self.watchers.remove(&number) {
+            self.numbers.remove(&watcher.id);
             watcher.handle.cancel();
         }
         if let Some(progress) = &mut self.progress {
@@ -283,13 +279,8 @@ impl Session {
         }
     }
 
-    fn revision(&self) -> i64 {
-        self.header.unwrap_or_default().revision
-    }
-
-    fn message(&self, watch_id: i64, revision: i64) -> pb::WatchResponse {
-        let header = Some(pb::ResponseHeader { revision, ..self.header.unwrap_or_default() });
-        pb::WatchResponse { header, watch_id, ..Default::default() }
+    fn header_at(&self, revision: i64) -> pb::ResponseHeader {
+        pb::ResponseHeader { revision, ..self.header.unwrap_or_default() }
     }
 }
 

@@ -3,13 +3,15 @@
 use bytes::{Bytes, BytesMut};
 use quorate_machine::background::YieldTimer;
 use quorate_machine::threads::debug_assert_may_block;
-use rocksdb::{ColumnFamily, ReadOptions};
+use rocksdb::{ColumnFamily, ErrorKind, ReadOptions};
 
 use super::RocksBackend;
 use crate::backend::{Error, Family, RowKey, SizeCheck};
 
 /// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
 const MAX_STEPS_BEFORE_SEEK: u32 = 16;
+/// Maximum number of deletion markers that one call of `next` passes. A compaction can leave millions in a row.
+const MAX_SKIPPED_MARKERS: u64 = 32;
 /// Number of rows in one multi-get. RocksDB splits larger ones into batches of this size.
 const MULTI_GET_ROWS: usize = 32;
 /// Number of rows that are read between two calls of [`YieldTimer::maybe_yield`], which lets other threads run.
@@ -92,9 +94,15 @@ impl RocksBackend {
         &self,
         family: &ColumnFamily,
         wanted: impl Iterator<Item = (usize, &'k [u8])>,
-        options: ReadOptions,
+        mut options: ReadOptions,
         mut each: impl FnMut(usize, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        options.set_max_skippable_internal_keys(MAX_SKIPPED_MARKERS);
+        // The iterator then gives up, as it does at an uncached block. A seek finds a row that exists at once.
+        let check = |status: Result<(), rocksdb::Error>| match status {
+            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(()),
+            status => self.check_corruption(status),
+        };
         let mut stored = self.db.raw_iterator_cf_opt(family, options);
         for (at, key) in wanted {
             let mut steps = 0;
@@ -104,14 +112,14 @@ impl RocksBackend {
             }
             if stored.key().is_none_or(|stored| stored < key) {
                 // Check for an error before the seek, which would clear it.
-                self.check_corruption(stored.status())?;
+                check(stored.status())?;
                 stored.seek(key);
             }
             if let Some((_, row)) = stored.item().filter(|(stored, _)| *stored == key) {
                 each(at, row)?;
             }
         }
-        self.check_corruption(stored.status())
+        check(stored.status())
     }
 }
 

@@ -204,7 +204,6 @@ impl RocksBackend {
         debug_assert_may_block();
         // A scan reads each block only once. Caching these blocks would evict those that other reads need.
         options.fill_cache(false);
-        options.set_readahead_size(READAHEAD_BYTES);
         if let Some(to) = to {
             options.set_iterate_upper_bound(to);
         }
@@ -283,7 +282,7 @@ impl View for RocksBackend {
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
-        self.scan_with(family, from, to, each, ReadOptions::default())
+        self.scan_part(family, from, to, usize::MAX, each)
     }
 }
 
@@ -327,11 +326,26 @@ impl View for Snapshot<'_> {
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut RowVisitor<'_>) -> Result<(), Error> {
-        self.rocks.scan_with(family, from, to, each, self.options())
+        let mut options = self.options();
+        options.set_readahead_size(READAHEAD_BYTES);
+        self.rocks.scan_with(family, from, to, each, options)
     }
 }
 
 impl Backend for RocksBackend {
+    fn scan_part(
+        &self,
+        family: Family,
+        from: &[u8],
+        to: Option<&[u8]>,
+        expected_bytes: usize,
+        each: &mut RowVisitor<'_>,
+    ) -> Result<(), Error> {
+        let mut options = ReadOptions::default();
+        options.set_readahead_size(expected_bytes.min(READAHEAD_BYTES));
+        self.scan_with(family, from, to, each, options)
+    }
+
     fn snapshot(&self) -> Box<dyn View + '_> {
         debug_assert_may_block();
         Box::new(Snapshot { rocks: self, inner: self.db.snapshot() })
@@ -554,6 +568,22 @@ mod tests {
             assert_eq!(rocks.cached_rows(&keys), all);
             assert_eq!(rocks.corruption.reason(), None);
         }
+    }
+
+    #[test]
+    fn read_of_two_rows_does_not_visit_the_removed_rows_between_them() {
+        use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+        let (_dir, rocks) = open();
+        let key = |main, sub| RowKey::put(crate::kv::revision::Revision::new(main, sub));
+        let (kept, removed) = ([key(2, 0), key(4, 0)], Vec::from_iter((0..10_000).map(|sub| key(3, sub))));
+        rocks.write(Batch { rows: kept.map(|key| (key, "row".into())).into(), removed, ..Batch::default() }).unwrap();
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut counters = PerfContext::default();
+        counters.reset();
+        assert_eq!(rocks.cached_rows(&kept).unwrap().len(), 2);
+        let found = rocks.rows(&[kept[0], key(3, 5), kept[1]]).unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(Option::is_some)), [true, false, true]);
+        assert!((1..200).contains(&counters.metric(PerfMetric::InternalDeleteSkippedCount)));
     }
 
     #[test]

@@ -27,6 +27,30 @@ impl KeyRows<'_> {
         recent.filter(move |row| row.at().main <= at).chain(older)
     }
 
+    /// Returns the rows from the main revision `from` on, oldest first. Each comes with the version that the key had
+    /// before the row's main revision.
+    pub fn since(self, from: i64) -> impl Iterator<Item = (Row, Option<Revision>)> {
+        let older = self.older.map_or(0, PackedRows::len);
+        let row = move |index: usize| match index.checked_sub(older) {
+            None => self.older.map(|rows| rows.get(index)),
+            Some(0) => Some(self.last),
+            Some(1) => self.deleted.map(Row::Tombstone),
+            Some(_) => None,
+        };
+        let first = match (self.last.at().main >= from, self.deleted) {
+            (true, _) => self.older.map_or(0, |rows| rows.up_to(from - 1)),
+            (false, Some(deleted)) if deleted.main >= from => older + 1,
+            (false, _) => older + 2,
+        };
+        let (mut last, mut before) = (first.checked_sub(1).and_then(row), None);
+        (first..).map_while(row).map(move |row| {
+            if let Some(last) = last.replace(row).filter(|last| last.at().main < row.at().main) {
+                before = last.live().map(|version| version.modified);
+            }
+            (row, before)
+        })
+    }
+
     /// Returns the key's usage at the main revision `at`, after a compaction at `compacted`.
     ///
     /// Rows that this compaction removes never count, even if they are still here. Members remove them at different

@@ -129,6 +129,11 @@ impl Index {
         };
     }
 
+    /// Returns whether the range has at most `limit` keys, including deleted ones. Visits a leaf for every 50 of them.
+    pub fn has_at_most(&self, range: &KeyRange, mut limit: usize) -> bool {
+        range.single().is_some() || range.is_empty() || self.root.subtract_keys(bounds(range), &mut limit).is_some()
+    }
+
     /// Returns the sum of [`KeyRows::usage`] at the newest revision. Visits every row in the range.
     pub fn usage(&self, range: &KeyRange, compacted: i64) -> Usage {
         let mut usage = Usage::default();

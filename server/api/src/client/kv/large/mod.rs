@@ -4,6 +4,7 @@
 //! Its [`sections`] are then encoded one frame at a time, as the client reads from the [`writer`].
 
 mod read;
+mod recent_sizes;
 mod reply;
 mod sections;
 mod write;
@@ -21,6 +22,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::threads;
 pub use quorate_store::MAX_MESSAGE_BYTES;
 pub use read::{Read, read, try_range};
+pub use recent_sizes::RecentSizes;
 pub use reply::Reply;
 pub use sections::{KvResponse, PLACEHOLDER, Section, Sections};
 use tonic::body::Body;

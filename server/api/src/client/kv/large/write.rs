@@ -24,7 +24,8 @@ pub async fn reserve_for_write(
 ) -> Result<Reply<()>, Status> {
     let mut ranges = Vec::new();
     collect_ranges(request, &mut ranges);
-    let measure = || ranges.iter().map(|range| member.store().try_read_size(range)).sum::<Option<ReadSize>>();
+    let try_size = |range| member.recent_sizes().try_size(member.store(), range);
+    let measure = || ranges.iter().map(try_size).sum::<Option<ReadSize>>();
     let size = if ranges.len() <= FEW_RANGES { measure() } else { None };
     if size.is_some_and(|size| size.pair_bytes < CHARGED_BYTES) {
         return Ok(().into());
@@ -38,8 +39,9 @@ pub async fn reserve_for_write(
         let size = match size {
             Some(size) => size,
             None => {
-                let store = member.store().clone();
-                member.estimates().run(move || ranges.iter().map(|range| store.read_size(range)).sum()).await?
+                let own = member.clone();
+                let measure = move || ranges.iter().map(|range| own.recent_sizes().size(own.store(), range)).sum();
+                member.estimates().run(measure).await?
             }
         };
         reserve(member, credentials, size).await

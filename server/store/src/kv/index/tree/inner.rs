@@ -104,6 +104,11 @@ impl Inner {
         Some(next)
     }
 
+    pub fn subtract_keys(&self, bounds: Bounds<'_>, left: &mut usize) -> Option<()> {
+        let (first, last) = self.span(bounds);
+        (first..=last).try_for_each(|i| self.children[i].subtract_keys(self.clip(bounds, i, first, last), left))
+    }
+
     pub fn compact(&mut self, key: &[u8], revision: i64, dropped: impl FnMut(Revision)) -> bool {
         let i = self.child_index(key);
         let removed = self.children[i].compact(key, revision, dropped);

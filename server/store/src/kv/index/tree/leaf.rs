@@ -135,9 +135,12 @@ impl Leaf {
     }
 
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {
-        let slots = self.slots(bounds);
-        *left = left.checked_sub(slots.len())?;
-        Some(slots.map(|slot| self.next_change_at(slot, from)).min().unwrap_or(i64::MAX))
+        self.subtract_keys(bounds, left)?;
+        Some(self.slots(bounds).map(|slot| self.next_change_at(slot, from)).min().unwrap_or(i64::MAX))
+    }
+
+    pub fn subtract_keys(&self, bounds: Bounds<'_>, left: &mut usize) -> Option<()> {
+        left.checked_sub(self.slots(bounds).len()).map(|rest| *left = rest)
     }
 
     /// Returns the first main revision `>= from` that changed the key at `slot`, or `i64::MAX`.

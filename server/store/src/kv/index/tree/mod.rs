@@ -120,6 +120,14 @@ impl Node {
         }
     }
 
+    /// Subtracts the number of keys within `bounds` from `left`, including deleted ones. `None` if there are more.
+    pub fn subtract_keys(&self, bounds: Bounds<'_>, left: &mut usize) -> Option<()> {
+        match self {
+            Node::Inner(inner) => inner.subtract_keys(bounds, left),
+            Node::Leaf(leaf) => leaf.subtract_keys(bounds, left),
+        }
+    }
+
     /// Removes the rows of one key that are unreachable after a compaction at `revision`. Returns true if no rows are
     /// left and the key was removed.
     pub fn compact(&mut self, key: &[u8], revision: i64, dropped: impl FnMut(Revision)) -> bool {

@@ -1,4 +1,4 @@
-//! The memory that all streams of a member share for large revisions.
+//! The memory that all streams of a member share for large revisions and large steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -63,6 +63,11 @@ impl Budget {
 
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         Arc::clone(&self.free).try_acquire_many_owned(permits(bytes)).ok()
+    }
+
+    /// Reserves memory that the caller can do without. Half of the budget stays for those that can't.
+    pub fn try_reserve_spare(&self, bytes: usize) -> Option<Reservation> {
+        (self.reserved_bytes() + bytes <= self.total_bytes() / 2).then(|| self.try_reserve(bytes))?
     }
 
     /// Waits until `bytes` are free. Callers are served in order. Returns `None` if the queue stays stalled.

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::matcher::Subscribers;
+use super::Subscribers;
 
 type Link = Option<u32>;
 
@@ -83,8 +83,8 @@ impl<T: Copy + Eq + std::hash::Hash> IntervalTree<T> {
         true
     }
 
-    /// Calls `visit` for each subscriber of every range that contains `key`.
-    pub(super) fn visit(&self, key: &[u8], visit: &mut impl FnMut(T)) {
+    /// Calls `visit` with the subscribers of every range that contains `key`.
+    pub(super) fn visit<'a>(&'a self, key: &[u8], visit: &mut impl FnMut(&'a Subscribers<T>)) {
         self.visit_below(self.root, key, visit);
     }
 
@@ -93,7 +93,7 @@ impl<T: Copy + Eq + std::hash::Hash> IntervalTree<T> {
         self.nodes.len() - self.free.len()
     }
 
-    fn visit_below(&self, link: Link, key: &[u8], visit: &mut impl FnMut(T)) {
+    fn visit_below<'a>(&'a self, link: Link, key: &[u8], visit: &mut impl FnMut(&'a Subscribers<T>)) {
         let Some(at) = link else { return };
         let node = &self.nodes[at as usize];
         if !ends_after(node.max_end.as_ref(), key) {
@@ -102,7 +102,7 @@ impl<T: Copy + Eq + std::hash::Hash> IntervalTree<T> {
         self.visit_below(node.left, key, visit);
         if &node.start[..] <= key {
             if ends_after(node.end.as_ref(), key) {
-                node.subscribers.each(visit);
+                visit(&node.subscribers);
             }
             self.visit_below(node.right, key, visit);
         }
@@ -246,7 +246,7 @@ mod tests {
             }
             for probe in probes {
                 let mut found = Vec::new();
-                tree.visit(&probe, &mut |subscriber| found.push(subscriber));
+                tree.visit(&probe, &mut |all| all.each(&mut |subscriber| found.push(subscriber)));
                 let mut expected: Vec<u8> = model
                     .iter()
                     .filter(|(start, end, _)| *start <= probe && end.as_ref().is_none_or(|end| probe < *end))

@@ -1,17 +1,28 @@
 //! Finds the subscribers to a key. Single keys are stored in a hash map, and ranges in an interval tree.
 
+mod intervals;
+
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
 use bytes::Bytes;
+use intervals::IntervalTree;
 
 use super::Range;
-use super::intervals::IntervalTree;
 
 #[derive(Debug, Clone)]
 pub(super) struct Matcher<T> {
     keys: HashMap<Bytes, Subscribers<T>>,
     spans: IntervalTree<T>,
+}
+
+/// The keys that match one range.
+pub(super) struct Matches<'a, T> {
+    pub(super) subscribers: &'a Subscribers<T>,
+    /// The positions of the first and the last of these keys.
+    pub(super) first: i64,
+    pub(super) last: i64,
+    pub(super) count: usize,
 }
 
 impl<T> Default for Matcher<T> {
@@ -55,15 +66,41 @@ impl<T: Copy + Eq + Hash> Matcher<T> {
 
     pub(super) fn matches(&self, key: &[u8]) -> bool {
         let mut has_subscriber = false;
-        self.visit(key, |_| has_subscriber = true);
+        self.visit_ranges(key, |_| has_subscriber = true);
         has_subscriber
     }
 
     /// Calls `visit` for each subscriber to `key`, once for every matching range of that subscriber.
     pub(super) fn visit(&self, key: &[u8], mut visit: impl FnMut(T)) {
-        if let Some(subscribers) = self.keys.get(key) {
-            subscribers.each(&mut visit);
+        self.visit_ranges(key, |subscribers| subscribers.each(&mut visit));
+    }
+
+    /// Matches many keys, each with an ascending position, at a cost that doesn't depend on the number of subscribers
+    /// to a range. Returns the ranges in the order of their first keys, or `None` after `limit` matches.
+    pub(super) fn group<'k>(
+        &self,
+        keys: impl Iterator<Item = (i64, &'k [u8])>,
+        mut limit: usize,
+    ) -> Option<Vec<Matches<'_, T>>> {
+        let (mut groups, mut by_address) = (Vec::<Matches<'_, T>>::new(), HashMap::new());
+        for (position, key) in keys {
+            let mut found = 0;
+            self.visit_ranges(key, |subscribers| {
+                let index = *by_address.entry(std::ptr::from_ref(subscribers)).or_insert_with(|| {
+                    groups.push(Matches { subscribers, first: position, last: position, count: 0 });
+                    groups.len() - 1
+                });
+                groups[index].last = position;
+                groups[index].count += 1;
+                found += 1;
+            });
+            limit = limit.checked_sub(found)?;
         }
+        Some(groups)
+    }
+
+    fn visit_ranges<'a>(&'a self, key: &[u8], mut visit: impl FnMut(&'a Subscribers<T>)) {
+        self.keys.get(key).into_iter().for_each(&mut visit);
         self.spans.visit(key, &mut visit);
     }
 }
