@@ -42,15 +42,16 @@ DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 test: override GROUPS := $(or $(GROUPS),in-process simulation-basic processes-basic)
 test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
-# One of side-by-side, low-rate, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store,
-# soak, capacity, console, failover, hardship, catch-up, restore, operator-marks, operator-scale, backup-marks,
-# takeover, rolling-swap, large-swap, memory-limit, tenants and all.
+# One of side-by-side, search, low-rate, fan-out, watches, leases, growth, kubernetes, consistent-lists, surface-marks,
+# large-answers, large-store, soak, capacity, console, failover, hardship, catch-up, restore, operator-marks,
+# operator-scale, backup-marks, takeover, rolling-swap, large-swap, memory-limit, tenants and all.
 BENCH ?= side-by-side
 COMMA = ,
 # The words of `all`'s arguments name the benchmarks that it runs.
 SUITE_ARGS = $(subst =, ,$(subst $(COMMA), ,$(ARGS))) $(if $(findstring --only,$(ARGS)),,kubernetes)
 SUITE_WORDS = $(if $(filter all,$(BENCH)),$(SUITE_ARGS))
 POD_BENCHES = $(filter operator-% backup-% memory-limit --extras,$(BENCH) $(SUITE_WORDS))
+API_SERVER_BENCHES = $(filter kubernetes consistent-lists,$(BENCH) $(SUITE_WORDS))
 CHANGED_SINCE = $(shell find Cargo.lock Cargo.toml libs proto server -type f -newer $(1) -print -quit)
 CURRENT_PROFILE = $(strip $(foreach file,$(wildcard bin/*.profdata),$(if $(call CHANGED_SINCE,$(file)),,$(file))))
 
@@ -152,6 +153,6 @@ bench: PROFILES ?= $(if $(filter all,$(BENCH)),$(if $(CURRENT_PROFILE),bin))
 bench: $(if $(BINARIES),,pgo)
 	@$(NEED) e2e-extra kubernetes
 	@$(if $(BINARIES),,$(XTASK) build etcdctl etcdutl quorate-backup quorate-operator kubectl-quorate)
-	@$(XTASK) tools $(if $(POD_BENCHES),,etcd etcd-tools $(filter kubernetes,$(BENCH) $(SUITE_WORDS)))
+	@$(XTASK) tools $(if $(POD_BENCHES),,etcd etcd-tools $(if $(API_SERVER_BENCHES),kubernetes))
 	@$(if $(POD_BENCHES),$(XTASK) images)
 	@cargo run --release --package quorate-bench -- $(BENCH) $(ARGS)

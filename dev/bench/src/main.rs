@@ -22,6 +22,7 @@ mod operator_marks;
 mod operator_scale;
 mod report;
 mod restore;
+mod shapes;
 mod side_by_side;
 mod soak;
 mod suite;
@@ -75,6 +76,7 @@ enum Bench {
     BackupMarks(backup_marks::Arguments),
     Capacity(capacity::Arguments),
     CatchUp(catch_up::Arguments),
+    ConsistentLists(kubernetes::consistent_lists::Arguments),
     Console(console::Arguments),
     Failover(failover::Arguments),
     /// Puts a key that 10,000 watchers on 200 streams watch, and prints when the events arrive and what they cost.
@@ -93,11 +95,13 @@ enum Bench {
     OperatorScale(operator_scale::Arguments),
     Restore(restore::Arguments),
     RollingSwap(takeover::rolling_swap::Arguments),
+    Search(shapes::SearchArguments),
     SideBySide(side_by_side::Arguments),
     Soak(soak::Arguments),
     Takeover(takeover::import::Arguments),
     Tenants(tenants::Arguments),
     SurfaceMarks(surface_marks::Arguments),
+    Watches(shapes::WatchesArguments),
 }
 
 fn main() -> ExitCode {
@@ -162,6 +166,7 @@ impl Bench {
             Self::BackupMarks(arguments) => backup_marks::measure(&arguments).await,
             Self::Capacity(arguments) => capacity::measure(&arguments).await,
             Self::CatchUp(arguments) => catch_up::measure(&arguments).await,
+            Self::ConsistentLists(arguments) => kubernetes::consistent_lists::measure(&arguments).await,
             Self::Console(arguments) => console::measure(&arguments).await,
             Self::Failover(arguments) => failover::measure(&arguments).await,
             Self::FanOut(arguments) => {
@@ -184,6 +189,7 @@ impl Bench {
             Self::Tenants(arguments) => tenants::measure(&arguments).await,
             Self::Restore(arguments) => restore::measure(&arguments).await,
             Self::RollingSwap(arguments) => takeover::rolling_swap::measure(&arguments).await,
+            Self::Search(arguments) => shapes::search(&arguments).await,
             Self::SideBySide(arguments) => {
                 side_by_side::measure(
                     &arguments,
@@ -194,6 +200,7 @@ impl Bench {
             }
             Self::Soak(arguments) => soak::measure(&arguments).await,
             Self::SurfaceMarks(arguments) => surface_marks::measure(&arguments).await,
+            Self::Watches(arguments) => shapes::measure_watches(&arguments).await,
         }
     }
 }

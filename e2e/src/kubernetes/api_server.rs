@@ -97,6 +97,10 @@ impl ApiServer {
         .await
     }
 
+    pub fn pid(&self) -> rustix::process::Pid {
+        self.server.pid()
+    }
+
     /// Returns an error if the server has exited. kube-apiserver exits if it can't reach its storage for
     /// too long.
     pub fn check_running(&mut self) -> Result<(), Error> {

@@ -21,6 +21,7 @@ pub const MIB: f64 = (1 << 20) as f64;
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Duration of an idle measurement.
 const IDLE_DURATION: Duration = Duration::from_secs(20);
+const IDLE_CHECK: Duration = Duration::from_millis(200);
 
 /// Returns the total CPU time and memory of all members.
 pub fn costs(cluster: &mut Cluster) -> Result<ResourceUsage, Error> {
@@ -51,6 +52,17 @@ pub async fn idle_cpu(cluster: &mut Cluster) -> Result<f64, Error> {
     tokio::time::sleep(IDLE_DURATION).await;
     let used = costs(cluster)?.cpu_seconds - before.cpu_seconds;
     Ok(1000.0 * used / IDLE_DURATION.as_secs_f64())
+}
+
+/// Waits until the members have done the work that earlier writes have left behind, such as RocksDB's compactions.
+pub async fn until_idle(cluster: &mut Cluster) -> Result<(), Error> {
+    loop {
+        let before = costs(cluster)?.cpu_seconds;
+        tokio::time::sleep(IDLE_CHECK).await;
+        if costs(cluster)?.cpu_seconds - before < IDLE_CHECK.as_secs_f64() / 10.0 {
+            return Ok(());
+        }
+    }
 }
 
 /// Returns the size of a member's data directory in MiB.

@@ -43,6 +43,11 @@ pub async fn put_small(client: &Client, keys: usize, put: impl Fn(usize) -> TxnO
     put_all(client, keys, MAX_TXN_OPS, put).await
 }
 
+/// The same for values of any size, in transactions of about 128 KiB.
+pub async fn put_sized(client: &Client, keys: usize, bytes: usize, put: impl Fn(usize) -> TxnOp) -> Result<(), Error> {
+    put_all(client, keys, (VALUES_PER_TXN * VALUE_BYTES / bytes).clamp(1, MAX_TXN_OPS), put).await
+}
+
 async fn put_all(client: &Client, keys: usize, puts: usize, put: impl Fn(usize) -> TxnOp) -> Result<(), Error> {
     let transactions = futures::stream::iter((0..keys).step_by(puts)).map(|first| {
         let puts: Vec<TxnOp> = (first..keys.min(first + puts)).map(&put).collect();

@@ -49,6 +49,6 @@ pub async fn discard(response: ResponseFuture, bytes: usize, is_endless: bool) -
     Ok(())
 }
 
-fn failed(error: impl std::fmt::Debug) -> Error {
+pub fn failed(error: impl std::fmt::Debug) -> Error {
     Error::Unexpected { what: "a request".into(), detail: format!("{error:?}") }
 }
