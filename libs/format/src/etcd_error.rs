@@ -1,5 +1,12 @@
 //! Errors of etcd's API. Many share one gRPC code, so only their messages tell them apart.
 
+/// The ends of the entries in a status response's `errors` with which a member reports corruption to the operator.
+pub const CORRUPT_STORE: &str = "has a corrupt store";
+pub const CORRUPT_WAL: &str = "has a corrupt WAL";
+/// The header of a status response with the Unix time at which this process rebuilt a corrupt store. The member is
+/// intact again, and tools take every entry in `errors` for a current fault.
+pub const STORE_REBUILT_HEADER: &str = "quorate-store-rebuilt";
+
 /// Variants are named as in etcd's `rpctypes` package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -3,14 +3,13 @@
 //! - The data directory ([`data_dir`]): [`wal`], [`bbolt`], and in these [`position`], [`revision`], [`contents`] and
 //!   [`protobuf`].
 //! - Other files ([`mod@file`]): snapshots and their origin, text files and private files. [`exit`]: the reason in a
-//!   server's termination log. [`corruption`]: what a running server reports.
+//!   server's termination log.
 //! - Text: [`go`] has the formats of Go's libraries, [`etcd_error`] the errors of etcd's API. [`secret`] redacts flags
 //!   and URLs.
 //! - Clusters: [`id`], [`host`], [`initial_cluster`] and [`version`]. [`hash_kv`]: the hash that members compare.
 
 pub mod bbolt;
 pub mod contents;
-pub mod corruption;
 pub mod data_dir;
 pub use data_dir as data_folder;
 pub mod etcd_error;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use jiff::Timestamp;
-use quorate_format::corruption;
+use quorate_format::etcd_error;
 use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
 use rustls::ClientConfig;
 use tonic::Response;
@@ -172,7 +172,7 @@ async fn probe_member(
 }
 
 fn convert_status(member: &str, response: Response<StatusResponse>) -> EndpointStatus {
-    let rebuilt_at = response.metadata().get(corruption::STORE_REBUILT_HEADER);
+    let rebuilt_at = response.metadata().get(etcd_error::STORE_REBUILT_HEADER);
     let store_rebuilt_at = rebuilt_at.and_then(|text| Timestamp::from_second(text.to_str().ok()?.parse().ok()?).ok());
     let status = response.into_inner();
     let reports = |what| status.errors.iter().any(|error| error.ends_with(what));
@@ -189,8 +189,8 @@ fn convert_status(member: &str, response: Response<StatusResponse>) -> EndpointS
         committed: status.raft_index,
         term: status.raft_term,
         last_entry: None,
-        has_corrupt_store: reports(corruption::CORRUPT_STORE),
-        has_corrupt_wal: reports(corruption::CORRUPT_WAL),
+        has_corrupt_store: reports(etcd_error::CORRUPT_STORE),
+        has_corrupt_wal: reports(etcd_error::CORRUPT_WAL),
         store_rebuilt_at,
         is_learner: status.is_learner,
         alarms: status.errors.iter().filter_map(|error| Alarm::parse(error)).collect(),

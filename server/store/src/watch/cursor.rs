@@ -246,7 +246,9 @@ impl Cursor {
 
     /// Returns whether the watcher has exactly its events up to the position. During a large frame, some have more.
     fn is_current(&self, watcher: &Watcher) -> bool {
-        !watcher.is_lagging && self.large.is_none() && watcher.spec.start_revision <= self.position
+        // A watcher that joins a stream with a backlog begins after the position.
+        let has_begun = watcher.spec.start_revision.max(watcher.next_revision - 1) <= self.position;
+        !watcher.is_lagging && self.large.is_none() && has_begun
     }
 
     /// Makes [`Cursor::woken`] return when the next revision is published, even if it has no event for this stream.

@@ -88,10 +88,12 @@ struct Shared {
     unpublished: Needed,
 }
 
+/// A stream's slot, and the filters of its watcher. A stream isn't woken for events that these drop.
+type Subscriber = (u32, Filters);
+
 #[derive(Debug, Default)]
 struct StreamIndex {
-    /// The slots of the streams. A stream isn't woken for events that its filters drop.
-    matcher: Matcher<(u32, Filters)>,
+    matcher: Matcher<Subscriber>,
     inboxes: Vec<Option<Arc<Inbox>>>,
     free: Vec<u32>,
     publications: u64,
@@ -137,7 +139,7 @@ impl StreamIndex {
     }
 
     /// Returns the watched ranges with events, in the order of their first revisions. `None` if that takes too long.
-    fn find_matches(&self, frames: &[Arc<Frame>]) -> Option<Vec<(Kind, Matches<'_, (u32, Filters)>)>> {
+    fn find_matches(&self, frames: &[Arc<Frame>]) -> Option<Vec<(Kind, Matches<'_, Subscriber>)>> {
         let events = || frames.iter().flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event)));
         let (limit, mut all) = (MAX_MATCHES.max(4 * events().count()), Vec::new());
         for kind in [Kind::Put, Kind::Delete] {

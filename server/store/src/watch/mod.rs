@@ -23,19 +23,17 @@ mod readers;
 mod ring;
 mod step_size;
 mod synced;
-mod watched;
 mod watcher;
 
 pub use batch::{Delivery, Fragments, WatchBatch};
 pub use cursor::{CreateError, CreatedWatcher, Cursor};
-pub use frame::{Event, Frame, Gap, Kind, Subscription};
+pub use frame::{Event, Frame, Gap, Kind, Subscription, WatchedEvents};
 pub use history::{Error, Events, History, Limit};
 pub use hub::{Backlog, Counters, Hub};
 pub use memory::MemoryHistory;
 pub use needed::STALL_TIMEOUT;
 pub use options::Options;
 pub use range::{KeyBounds, Range};
-pub use watched::WatchedEvents;
 pub use watcher::{Filters, Query, WatchSpec};
 
 /// Tests watchers with random writes, compactions, snapshots and slow clients, and compares the received events with

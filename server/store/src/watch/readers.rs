@@ -16,13 +16,15 @@ const THREADS: usize = 2;
 pub(super) struct Readers {
     pub(super) prev_kvs: Queue,
     pub(super) large_frames: Queue,
+    /// For watchers that start a few revisions back, as after a list. Their streams usually have synced watchers too.
+    pub(super) recent_history: Queue,
     pub(super) history: Queue,
 }
 
 impl Default for Readers {
     fn default() -> Self {
         let queue = || Queue(Arc::new(Semaphore::new(THREADS)));
-        Self { prev_kvs: queue(), large_frames: queue(), history: queue() }
+        Self { prev_kvs: queue(), large_frames: queue(), recent_history: queue(), history: queue() }
     }
 }
 

@@ -90,6 +90,19 @@ async fn stream_has_no_work_for_events_that_its_filters_drop() {
     assert_eq!(Vec::from_iter(received), [(2, 2), (1, 1)]);
 }
 
+#[tokio::test]
+async fn new_watcher_gets_no_progress_from_the_backlog_of_its_stream() {
+    let mut subject = TestStore::in_memory();
+    let (mut cursor, Query { range, filters, prev_kv }) = (cursor(&subject), query("a", ""));
+    let spec = WatchSpec { range, start_revision: 0, filters, prev_kv, fragment: false };
+    cursor.watch(1, spec.clone()).unwrap();
+    subject.put("a", "1");
+    assert_eq!(cursor.watch(2, spec).unwrap().revision, 2);
+    assert_eq!([1, 2].map(|id| cursor.report_progress(id, false)), [Some(1), None]);
+    cursor.advance().await.unwrap();
+    assert_eq!(cursor.report_progress(2, false), Some(2));
+}
+
 fn cursor(subject: &TestStore) -> Cursor {
     Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()))
 }
@@ -152,6 +165,15 @@ fn apply_publishes_new_revisions_to_watchers() {
     assert_eq!(hub.revision(), 1);
     subject.apply_all(vec![put("a", "1"), delete("missing", ""), put("b", "1")]);
     assert_eq!((hub.revision(), subject.store.revision()), (3, 3));
+}
+
+#[test]
+fn wide_range_skips_its_unchanged_keys() {
+    let mut subject = TestStore::in_memory();
+    subject.apply_all((0..5000).map(|number| put(&format!("{number:04}"), "")).collect());
+    subject.apply_all(vec![put("other", ""), put("2500", "")]);
+    let (range, revision) = (query("0", "5").range, subject.store.revision());
+    assert_eq!(subject.store.next_change(&range, revision - 1), revision);
 }
 
 #[test]

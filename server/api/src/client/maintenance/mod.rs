@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_config::API_VERSION;
-use quorate_format::corruption;
+use quorate_format::etcd_error;
 use quorate_machine::background;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::alarm_request::AlarmAction;
@@ -116,10 +116,10 @@ fn status_errors(member: &Member, metrics: &Metrics, leader: u64) -> Vec<String>
         errors.push(format!("memberID:{own_id} no space left on the disk"));
     }
     if member.store().corruption().reason().is_some() {
-        errors.push(format!("memberID:{own_id} {}", corruption::CORRUPT_STORE));
+        errors.push(format!("memberID:{own_id} {}", etcd_error::CORRUPT_STORE));
     }
     if metrics.server.has_corrupt_wal.get() != 0 {
-        errors.push(format!("memberID:{own_id} {}", corruption::CORRUPT_WAL));
+        errors.push(format!("memberID:{own_id} {}", etcd_error::CORRUPT_WAL));
     }
     for alarm in member.store().alarms() {
         let kind = pb::AlarmType::try_from(alarm.alarm).unwrap_or(pb::AlarmType::None);
@@ -195,7 +195,7 @@ impl Maintenance for Service {
             })),
         });
         if let rebuilt_at @ 1.. = self.metrics.server.store_rebuilt_at.get() {
-            response.metadata_mut().insert(corruption::STORE_REBUILT_HEADER, rebuilt_at.into());
+            response.metadata_mut().insert(etcd_error::STORE_REBUILT_HEADER, rebuilt_at.into());
         }
         Ok(response)
     }

@@ -4,12 +4,12 @@
 //! that. A client that does both is a cache that waits for progress, and its watchers also get [`Prompt`] notifications.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use quorate_store::watch::Cursor;
+use quorate_store::watch::{Cursor, Range};
 use tokio::time::{Instant, Sleep};
 
 use super::reads::{Listener, Mailbox, Reads};
@@ -18,11 +18,14 @@ use super::responses::NO_WATCHER;
 const MIN_PERIOD: Duration = Duration::from_millis(100);
 /// Kubernetes' API server sends a progress request at most every 100 ms.
 const REQUEST_PERIOD: Duration = Duration::from_millis(110);
-/// A stream's prompt notifications are at least this far apart on average, if they answer a read.
+/// A stream's prompt notifications are at least this far apart on average, if reads cause them.
 const READ_SPACING: Duration = Duration::from_millis(1);
 /// The same if the client may not be waiting at all.
 const FOLLOW_SPACING: Duration = Duration::from_millis(4);
-/// For this long after a request without a read at this member, the client is assumed to read from other members too.
+/// A cache that gets its notification stops waiting within this time after its read. So a later request is for a read
+/// at another member.
+const READ_TO_REQUEST: Duration = Duration::from_millis(20);
+/// For this long after such a request, the client is assumed to read from other members too.
 const READS_ELSEWHERE: Duration = Duration::from_secs(10);
 
 /// A watch ID, or [`NO_WATCHER`] for the whole stream, and a revision.
@@ -37,8 +40,8 @@ pub(super) struct Progress {
 }
 
 struct Notifications {
-    /// By watch ID, the first key of the range.
-    watchers: BTreeMap<i64, Bytes>,
+    /// By watch ID.
+    watchers: BTreeMap<i64, Range>,
     period: Duration,
     periodic_at: Instant,
     /// Present once the client has requested progress.
@@ -49,10 +52,9 @@ struct Notifications {
 /// Notifies a watcher after a read of its prefix. A client with several endpoints may send that read to another member.
 /// Its watchers then follow every new revision, until the client could request progress again.
 struct Prompt {
-    reads: Arc<Reads>,
     mailbox: Arc<Mailbox>,
     listeners: BTreeMap<i64, Listener>,
-    answers_from: Instant,
+    after_reads_from: Instant,
     follows_from: Instant,
     follows_until: Instant,
     followed_revision: i64,
@@ -66,10 +68,9 @@ impl Progress {
     }
 
     /// Adds a watcher that has asked for notifications.
-    pub(super) fn add(&mut self, watch_id: i64, key: Bytes, period: Duration) {
+    pub(super) fn add(&mut self, watch_id: i64, range: Range, period: Duration) {
         let notifications = self.notifications.get_or_insert_with(|| Box::new(Notifications::new(period)));
-        notifications.prompt.iter_mut().for_each(|prompt| prompt.listen(watch_id, &key));
-        notifications.watchers.insert(watch_id, key);
+        notifications.watchers.insert(watch_id, range);
     }
 
     pub(super) fn remove(&mut self, watch_id: i64) {
@@ -77,14 +78,14 @@ impl Progress {
         notifications.watchers.remove(&watch_id);
         if let Some(prompt) = &mut notifications.prompt {
             prompt.listeners.remove(&watch_id);
-            prompt.mailbox.unanswered.lock().watch_ids.remove(&watch_id);
+            prompt.mailbox.pending.lock().watch_ids.remove(&watch_id);
         }
     }
 
     pub(super) fn request(&mut self, revision: i64, reads: &Arc<Reads>) {
         self.requested = Some(revision);
         if let Some(Notifications { watchers, prompt, .. }) = self.notifications.as_deref_mut() {
-            prompt.get_or_insert_with(|| Prompt::new(reads, watchers)).on_request();
+            prompt.get_or_insert_with(Prompt::new).on_request(reads, watchers);
         }
     }
 
@@ -151,7 +152,9 @@ impl Notifications {
     fn prepare_to_wait(&mut self) -> Option<i64> {
         let (mut wake_at, mut awaited) = (self.periodic_at, None);
         let now = Instant::now();
-        for (from, revision) in self.prompt.iter().flat_map(|prompt| [prompt.answer(), prompt.follow(now)]).flatten() {
+        for (from, revision) in
+            self.prompt.iter().flat_map(|prompt| [prompt.after_reads(), prompt.follow(now)]).flatten()
+        {
             match from <= now {
                 true => awaited = awaited.into_iter().chain([revision]).min(),
                 false => wake_at = wake_at.min(from),
@@ -165,29 +168,30 @@ impl Notifications {
 }
 
 impl Prompt {
-    fn new(reads: &Arc<Reads>, watchers: &BTreeMap<i64, Bytes>) -> Self {
+    fn new() -> Self {
         let now = Instant::now();
-        let mut prompt = Self {
-            reads: Arc::clone(reads),
+        Self {
             mailbox: Arc::default(),
             listeners: BTreeMap::new(),
-            answers_from: now,
+            after_reads_from: now,
             follows_from: now,
             follows_until: now,
             followed_revision: 0,
             reads_elsewhere_until: now,
-        };
-        watchers.iter().for_each(|(id, key)| prompt.listen(*id, key));
-        prompt
+        }
     }
 
-    fn listen(&mut self, watch_id: i64, key: &Bytes) {
-        self.listeners.insert(watch_id, self.reads.listen(key, &self.mailbox, watch_id));
-    }
-
-    fn on_request(&mut self) {
+    fn on_request(&mut self, reads: &Arc<Reads>, watchers: &BTreeMap<i64, Range>) {
+        for (id, range) in watchers {
+            if let (Entry::Vacant(entry), Range::Span { start, .. }) = (self.listeners.entry(*id), range)
+                && let Some(listener) = reads.listen(start, &self.mailbox, *id)
+            {
+                entry.insert(listener);
+            }
+        }
+        // A client that never reads its prefix requests progress only to check its stream.
         let now = Instant::now();
-        if self.mailbox.unanswered.lock().at.is_none_or(|read_at| now > read_at + REQUEST_PERIOD) {
+        if self.mailbox.pending.lock().at.is_some_and(|read_at| now > read_at + READ_TO_REQUEST) {
             self.reads_elsewhere_until = now + READS_ELSEWHERE;
         }
         if now < self.reads_elsewhere_until {
@@ -195,10 +199,10 @@ impl Prompt {
         }
     }
 
-    /// Returns from when and at which revision the unanswered reads get their notifications.
-    fn answer(&self) -> Option<(Instant, i64)> {
-        let unanswered = self.mailbox.unanswered.lock();
-        (!unanswered.watch_ids.is_empty()).then_some((self.answers_from, unanswered.revision))
+    /// Returns from when and at which revision the pending reads get their notifications.
+    fn after_reads(&self) -> Option<(Instant, i64)> {
+        let pending = self.mailbox.pending.lock();
+        (!pending.watch_ids.is_empty()).then_some((self.after_reads_from, pending.revision))
     }
 
     /// The same for the next notifications that follow the revisions.
@@ -215,9 +219,9 @@ impl Prompt {
             reports.extend(ids.filter_map(|id| Some((id, cursor.report_progress(id, true)?))));
             (reports.len() - before) as u32
         };
-        if is_due(self.answer()) {
-            let ids = std::mem::take(&mut self.mailbox.unanswered.lock().watch_ids);
-            self.answers_from = now + READ_SPACING * notify(&mut ids.into_iter());
+        if is_due(self.after_reads()) {
+            let ids = std::mem::take(&mut self.mailbox.pending.lock().watch_ids);
+            self.after_reads_from = now + READ_SPACING * notify(&mut ids.into_iter());
         }
         if is_due(self.follow(now)) {
             self.follows_from = now + FOLLOW_SPACING * notify(&mut self.listeners.keys().copied());

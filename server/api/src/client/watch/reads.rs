@@ -11,6 +11,9 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+/// A prefix has one cache in each API server. The limit bounds the notifications that one read can cause.
+const MAX_LISTENERS: usize = 16;
+
 /// The watchers that listen for reads, by [`prefix`].
 #[derive(Default)]
 pub struct Reads(RwLock<HashMap<Bytes, BTreeMap<ListenerKey, Arc<Mailbox>>>>);
@@ -21,14 +24,14 @@ type ListenerKey = (usize, i64);
 /// The reads that concern one stream.
 #[derive(Default)]
 pub(super) struct Mailbox {
-    pub(super) unanswered: Mutex<Unanswered>,
+    pub(super) pending: Mutex<PendingReads>,
     pub(super) notify: Notify,
 }
 
 #[derive(Default)]
-pub(super) struct Unanswered {
+pub(super) struct PendingReads {
     pub(super) watch_ids: BTreeSet<i64>,
-    /// The revision and the time of the last read, also if it was answered.
+    /// The revision and the time of the last read, also after its notification.
     pub(super) revision: i64,
     pub(super) at: Option<Instant>,
 }
@@ -43,17 +46,20 @@ pub(super) struct Listener {
 impl Reads {
     pub fn record(&self, key: &[u8], revision: i64) {
         for ((_, watch_id), mailbox) in self.0.read().get(prefix(key)).into_iter().flatten() {
-            let mut unanswered = mailbox.unanswered.lock();
-            (unanswered.revision, unanswered.at) = (unanswered.revision.max(revision), Some(Instant::now()));
-            unanswered.watch_ids.insert(*watch_id);
+            let mut pending = mailbox.pending.lock();
+            (pending.revision, pending.at) = (pending.revision.max(revision), Some(Instant::now()));
+            pending.watch_ids.insert(*watch_id);
             mailbox.notify.notify_one();
         }
     }
 
-    pub(super) fn listen(self: &Arc<Self>, key: &Bytes, mailbox: &Arc<Mailbox>, watch_id: i64) -> Listener {
+    /// Returns `None` if the prefix has too many listeners.
+    pub(super) fn listen(self: &Arc<Self>, key: &Bytes, mailbox: &Arc<Mailbox>, watch_id: i64) -> Option<Listener> {
         let (prefix, key) = (key.slice_ref(prefix(key)), (Arc::as_ptr(mailbox).addr(), watch_id));
-        self.0.write().entry(prefix.clone()).or_default().insert(key, Arc::clone(mailbox));
-        Listener { reads: Arc::clone(self), prefix, key }
+        let mut all = self.0.write();
+        let listeners = Some(all.entry(prefix.clone()).or_default()).filter(|found| found.len() < MAX_LISTENERS)?;
+        listeners.insert(key, Arc::clone(mailbox));
+        Some(Listener { reads: Arc::clone(self), prefix, key })
     }
 }
 

@@ -492,13 +492,49 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn cache_that_reads_from_other_members_follows_revisions_at_a_bounded_rate_for_a_while() {
-        let member = TestMember::with_defaults().await;
+        let options = Options::default();
+        let (reads, member) = (options.reads.clone(), TestMember::start(store::Options::default(), options).await);
         let (mut stream, mut all) = (waiting_cache(&member).await, Vec::new());
+        member.put("other", "1");
+        assert_eq!(reports(&mut stream, 50).await, [], "this client may never read");
+        reads.record(b"pods", 3);
+        assert_eq!(reports(&mut stream, 50).await, [(0, 3)]);
+        stream.request_progress().await;
+        assert_eq!(reports(&mut stream, 1).await, [(-1, 3)]);
         for _ in 0..200 {
             member.put("other", "1");
             all.extend(reports(&mut stream, 1).await);
         }
-        assert!((20..=28).contains(&all.len()) && all.iter().all(|(id, at)| *id == 0 && *at <= 113), "{all:?}");
+        assert!((20..=28).contains(&all.len()) && all.iter().all(|(id, at)| *id == 0 && *at <= 114), "{all:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn read_notifies_few_watchers_of_its_prefix_and_none_of_its_key() {
+        let options = Options::default();
+        let (reads, member) = (options.reads.clone(), TestMember::start(store::Options::default(), options).await);
+        let mut stream = member.watch().await;
+        for range_end in std::iter::repeat_n("b", 20).chain([""]).rev() {
+            let range = client::WatchCreateRequest { range_end: range_end.into(), ..single_key("a") };
+            stream.create(client::WatchCreateRequest { progress_notify: true, ..range }).await;
+        }
+        stream.request_progress().await;
+        assert_eq!(reports(&mut stream, 1).await, [(-1, 1)]);
+        member.put("other", "1");
+        reads.record(b"a", 2);
+        assert_eq!(reports(&mut stream, 100).await, Vec::from_iter((1..=16).map(|id| (id, 2))));
+    }
+
+    #[tokio::test]
+    async fn stream_lets_other_tasks_run_between_steps_with_small_responses() {
+        let member =
+            TestMember::start(store::Options { batch_bytes: 1, ..Default::default() }, Options::default()).await;
+        let mut stream = member.watch().await;
+        stream.create(single_key("a")).await;
+        for _ in 0..200 {
+            member.put("a", "1");
+        }
+        stream.next().await;
+        assert!(member.hub.backlog().pending_events > 100);
     }
 
     #[tokio::test(start_paused = true)]

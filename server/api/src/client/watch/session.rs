@@ -19,6 +19,7 @@ use super::send_timer::SendTimer;
 use super::service::Shared;
 use super::{Admitted, StreamContext, responses};
 use crate::client::decode_error;
+use crate::coop::Pause;
 
 /// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
@@ -42,6 +43,8 @@ pub(super) struct Session {
     ended: bool,
     /// Whether the last response was a fragment that continues.
     is_within_revision: bool,
+    /// Whether other tasks run before the stream goes on. Its work can be large even if its responses are small.
+    should_yield: bool,
     send_timer: SendTimer,
 }
 
@@ -66,6 +69,7 @@ impl Session {
             end,
             ended: false,
             is_within_revision: false,
+            should_yield: false,
             send_timer,
         }
     }
@@ -93,6 +97,11 @@ impl Session {
                 self.cursor.hub().counters().add_pending_events(-(response.events.len() as i64));
                 self.is_within_revision = response.fragment;
                 return Ok(Some(response));
+            }
+            if std::mem::take(&mut self.should_yield) {
+                // `yield_now` wouldn't do: the body polls again at once if it had responses to send.
+                let pause = Pause::start();
+                std::future::poll_fn(|cx| pause.poll(cx)).await;
             }
             // etcd's client loses the fragments if any other response comes between them.
             if std::mem::take(&mut self.is_within_revision) {
@@ -124,9 +133,7 @@ impl Session {
         // The store publishes permissions before events, so this check covers every change that precedes the events.
         self.cancel_unauthorized(&mut batches)?;
         self.queue(batches);
-        if self.responses.is_empty() && self.cursor.has_work() {
-            tokio::task::yield_now().await;
-        }
+        self.should_yield |= self.cursor.has_work();
         Ok(())
     }
 
@@ -224,6 +231,7 @@ impl Session {
             self.requests = None;
             return;
         };
+        tokio::task::coop::consume_budget().await;
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(cancel)) => {
@@ -237,6 +245,8 @@ impl Session {
             Some(RequestUnion::ProgressRequest(_)) => {
                 let revision = self.shared.history.revision().max(self.cursor.hub().revision());
                 self.progress.request(revision, &self.shared.options.reads);
+                // The response takes a look at every watcher.
+                self.should_yield = true;
             }
             None => tracing::debug!("ignoring a watch request of unknown kind"),
         }
@@ -246,13 +256,13 @@ impl Session {
         let pb::WatchCreateRequest { start_revision, progress_notify, .. } = create;
         let response = match self.validate(create).await {
             Ok((watch_id, spec, counted)) => {
-                let notified_key = progress_notify.then(|| spec.range.as_request().0.clone());
+                let notified = progress_notify.then(|| spec.range.clone());
                 self.cursor.is_root = counted.is_root;
                 match self.cursor.watch(watch_id, spec) {
                     Ok(created) => {
                         self.counted.insert(created.watch_id, counted);
-                        if let Some(key) = notified_key {
-                            self.progress.add(created.watch_id, key, self.shared.options.progress_interval);
+                        if let Some(range) = notified {
+                            self.progress.add(created.watch_id, range, self.shared.options.progress_interval);
                         }
                         responses::created(self.header(created.revision), created.watch_id)
                     }

@@ -233,7 +233,7 @@ impl Session {
                 }
                 let events = from_revision(&message.events, from)?;
                 // The shared watch may be behind this watcher.
-                if events.is_empty() && (!message.events.is_empty() || revision + 1 < from) {
+                if events.is_empty() && (!message.events.is_empty() || revision < watcher.revision.max(from - 1)) {
                     return Ok(());
                 }
                 let revision = events.last().and_then(mod_revision).unwrap_or(revision);
@@ -259,11 +259,15 @@ impl Session {
     }
 
     fn complete_progress(&mut self) {
-        if let Some(progress) = self.progress.take_if(|progress| progress.remaining.is_empty())
-            && let Some(lowest) = progress.lowest
-        {
-            self.replies.push_back(responses::progress(lowest, NO_WATCHER));
+        let complete = self.progress.take_if(|progress| progress.remaining.is_empty());
+        let Some(lowest) = complete.and_then(|progress| progress.lowest) else { return };
+        self.watchers.values_mut().for_each(|watcher| watcher.revision = watcher.revision.max(lowest.revision));
+        if self.watchers.values().all(|watcher| watcher.revision == lowest.revision) {
+            return self.replies.push_back(responses::progress(lowest, NO_WATCHER));
         }
+        // A client would resume all watchers after the stream's revision, but some have got later events meanwhile.
+        let header = |revision| pb::ResponseHeader { revision, ..lowest };
+        self.replies.extend(self.watchers.values().map(|one| responses::progress(header(one.revision), one.id)));
     }
 
     /// May complete a progress request. Queue the watcher's cancellation first, or its client would apply that progress
@@ -341,5 +345,22 @@ mod tests {
             assert_eq!(session.replies.len(), responses);
         }
         assert_eq!(session.replies[0].header.unwrap().revision, 8);
+    }
+
+    #[tokio::test]
+    async fn progress_never_goes_back_behind_the_events_of_a_watcher() {
+        let mut session = session();
+        for key in ["idle", "busy"] {
+            session.create(pb::WatchCreateRequest { key: key.into(), ..Default::default() }).await;
+        }
+        let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        session.handle(pb::WatchRequest { request_union: Some(request) }).await.unwrap();
+        session.watchers.get_mut(&session.numbers[&1]).unwrap().revision = 9;
+        for watcher_number in session.numbers.clone().into_values() {
+            let notification = Notification::Progress(Some(pb::ResponseHeader { revision: 8, ..Default::default() }));
+            session.handle_delivery(Delivery { watcher_number, notification }).unwrap();
+        }
+        let replies = session.replies.iter().map(|reply| (reply.watch_id, reply.header.unwrap().revision));
+        assert_eq!(HashMap::from_iter(replies), HashMap::from([(0, 8), (1, 9)]));
     }
 }

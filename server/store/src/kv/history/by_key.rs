@@ -32,7 +32,7 @@ struct Changes {
 }
 
 impl Read<'_> {
-    /// Completes the read. Returns false instead if the range has more than `max_keys`, or the index lacks its rows.
+    /// Completes the read. Returns false instead if it would visit more than `max_keys`, or the index lacks rows.
     pub(super) fn by_key(&self, from: Revision, max_keys: usize, events: &mut Events) -> Result<bool, Error> {
         let Some(Changes { list, rest, .. }) = self.find_changes(from, max_keys, events) else { return Ok(false) };
         let key = |change: &Change| if change.is_deletion { RowKey::tombstone } else { RowKey::put }(change.at);
@@ -55,12 +55,12 @@ impl Read<'_> {
     fn find_changes(&self, from: Revision, max_keys: usize, earlier: &Events) -> Option<Changes> {
         let (key, range_end) = self.query.range.as_request();
         let (mut remaining, mut changes) = (Some(KeyRange::new(key, range_end)), Changes::default());
-        self.store.shared.read().index.has_at_most(remaining.as_ref()?, max_keys).then_some(())?;
+        self.store.shared.read().index.visits_at_most(remaining.as_ref()?, from.main, max_keys).then_some(())?;
         while let Some(range) = remaining.take() {
             // A compaction removes the tombstones of its own revision from the index, but watchers still get them.
             let state = Some(self.store.shared.read()).filter(|state| state.compacted < from.main)?;
             let mut visits = 0;
-            state.index.visit_rows(&range, |rows| {
+            state.index.visit_changed_rows(&range, from.main, |rows| {
                 visits += 1 + self.add_changes(rows, from, earlier, &mut changes);
                 if visits < VISITS_PER_LOCK {
                     return ControlFlow::Continue(());

@@ -118,20 +118,26 @@ impl Index {
     }
 
     /// Calls `f` in ascending order for each key in the range, including deleted keys, until `f` returns `Break`.
-    pub fn visit_rows(&self, range: &KeyRange, mut f: impl FnMut(KeyRows<'_>) -> ControlFlow<()>) {
+    pub fn visit_rows(&self, range: &KeyRange, f: impl FnMut(KeyRows<'_>) -> ControlFlow<()>) {
+        self.visit_changed_rows(range, i64::MIN, f);
+    }
+
+    /// The same, but may skip the keys that haven't changed at or after the main revision `from`.
+    pub fn visit_changed_rows(&self, range: &KeyRange, from: i64, mut f: impl FnMut(KeyRows<'_>) -> ControlFlow<()>) {
         // The caller already knows whether `f` has returned `Break`.
         let _ = match range.single() {
             Some(key) => {
                 self.root.find(key).map_or(ControlFlow::Continue(()), |(leaf, slot)| f(leaf.key_rows(slot, key)))
             }
             None if range.is_empty() => ControlFlow::Continue(()),
-            None => self.root.visit_rows(bounds(range), &mut f),
+            None => self.root.visit_rows(bounds(range), from, &mut f),
         };
     }
 
-    /// Returns whether the range has at most `limit` keys, including deleted ones. Visits a leaf for every 50 of them.
-    pub fn has_at_most(&self, range: &KeyRange, mut limit: usize) -> bool {
-        range.single().is_some() || range.is_empty() || self.root.subtract_keys(bounds(range), &mut limit).is_some()
+    /// Returns whether [`Index::visit_changed_rows`] visits at most `limit` keys. Looks at a leaf for every 50 of them.
+    pub fn visits_at_most(&self, range: &KeyRange, from: i64, mut limit: usize) -> bool {
+        let is_trivial = range.single().is_some() || range.is_empty();
+        is_trivial || self.root.subtract_keys(bounds(range), from, &mut limit).is_some()
     }
 
     /// Returns the sum of [`KeyRows::usage`] at the newest revision. Visits every row in the range.
@@ -145,7 +151,7 @@ impl Index {
     }
 
     /// Returns the first main revision `>= from` that changed a key in the range, or `i64::MAX`. `from` must be after
-    /// the last compaction. Returns `None` if the range has more than `limit` keys.
+    /// the last compaction. Returns `None` if it would visit more than `limit` keys.
     pub fn next_change(&self, range: &KeyRange, from: i64, mut limit: usize) -> Option<i64> {
         match range.single() {
             Some(key) => Some(self.root.find(key).map_or(i64::MAX, |(leaf, slot)| leaf.next_change_at(slot, from))),

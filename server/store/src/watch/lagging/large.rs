@@ -135,7 +135,7 @@ impl Cursor {
     /// The stream keeps no such page without a reservation, so it needn't shrink with the number of streams.
     async fn read_part(&self, job: Job, keeps_events: bool) -> Result<Page, Error> {
         let (history, limit) = (Arc::clone(&self.history), Limit::at(self.hub.options().large_bytes / 4));
-        let queue = self.queue_for(&job);
+        let queue = self.queue_for(std::slice::from_ref(&job));
         let read = move || {
             let page = job.read(&*history, limit)?;
             Ok(if keeps_events { page } else { Page { events: Vec::new(), ..page } })

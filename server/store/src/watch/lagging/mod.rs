@@ -27,6 +27,8 @@ use crate::kv::revision::Revision;
 const MAX_JOBS: usize = 256;
 /// What a watcher counts for the size of a step besides its events, so that the search for none isn't free.
 const JOB_BYTES: usize = 256;
+/// A step is quick if its watchers lag by at most this many revisions in total.
+const RECENT_REVISIONS: i64 = 1000;
 
 /// A stream's lagging watchers.
 #[derive(Debug)]
@@ -116,7 +118,7 @@ impl Cursor {
     async fn read_pages(&self, jobs: &Arc<[Job]>, step_bytes: usize) -> Result<Vec<Page>, Error> {
         let (hub, history, all) = (self.hub.clone(), Arc::clone(&self.history), Arc::clone(jobs));
         let within_revision_bytes = step_bytes.max(self.hub.unshared_bytes());
-        let reading = self.queue_for(&jobs[0]).run(move || {
+        let reading = self.queue_for(jobs).run(move || {
             let (mut pages, mut left_bytes) = (Vec::new(), step_bytes);
             for job in all.iter() {
                 let limit = Limit { between_revisions_bytes: left_bytes, within_revision_bytes };
@@ -140,8 +142,13 @@ impl Cursor {
         reading.await
     }
 
-    fn queue_for(&self, job: &Job) -> &Queue {
-        if job.frame.is_some() { &self.hub.readers().large_frames } else { &self.hub.readers().history }
+    fn queue_for(&self, jobs: &[Job]) -> &Queue {
+        let readers = self.hub.readers();
+        match jobs.iter().map(|job| job.to - job.from.main).sum() {
+            _ if jobs[0].frame.is_some() => &readers.large_frames,
+            ..=RECENT_REVISIONS => &readers.recent_history,
+            _ => &readers.history,
+        }
     }
 
     /// Turns a page into responses, and records the watcher's progress.

@@ -7,7 +7,7 @@ use super::super::packed_keys::PackedKeys;
 use super::super::row::{Row, Version};
 use super::super::{KeyRows, Order};
 use super::leaf::MIN_KEYS;
-use super::{Bounds, Node, Split, WriteEffect};
+use super::{Bounds, Node, Split, Summary, WriteEffect};
 use crate::kv::revision::Revision;
 
 /// Maximum number of children of an inner node.
@@ -21,11 +21,8 @@ pub struct Inner {
     /// any key in child `i + 1`.
     separators: PackedKeys,
     children: Vec<Node>,
-    /// For each child, the number of keys that exist at the newest revision.
-    live: Vec<usize>,
-    /// For each child, an upper bound on the last revision that created or deleted one of its keys. For reads at or
-    /// after it, the child's key count in `live` is valid.
-    liveness_revision: Vec<i64>,
+    /// One for each child.
+    summaries: Vec<Summary>,
 }
 
 impl Inner {
@@ -51,9 +48,8 @@ impl Inner {
             self.insert_split(i, *split);
             written.split = (self.len() > MAX_CHILDREN).then(|| Box::new(self.split(i + 1)));
         } else {
-            let was_live = written.before.is_some_and(|row| row.live().is_some());
-            self.live[i] = self.live[i] + usize::from(written.after.live().is_some()) - usize::from(was_live);
-            self.liveness_revision[i] = self.liveness_revision[i].max(written.after.liveness_revision());
+            self.summaries[i].live -= usize::from(written.before.is_some_and(|row| row.live().is_some()));
+            self.summaries[i] = self.summaries[i].merge(Summary::from(written.after));
         }
         Some(written)
     }
@@ -63,7 +59,8 @@ impl Inner {
         let count = |i: usize| {
             let bounds = self.clip(bounds, i, first, last);
             let whole = bounds.from.is_none() && bounds.to.is_none();
-            if whole && self.liveness_revision[i] <= at { self.live[i] } else { self.children[i].count(bounds, at) }
+            let Summary { live, liveness_revision, .. } = self.summaries[i];
+            if whole && liveness_revision <= at { live } else { self.children[i].count(bounds, at) }
         };
         (first..=last).map(count).sum()
     }
@@ -74,7 +71,7 @@ impl Inner {
     {
         let (first, last) = self.span(bounds);
         let mut visit = |i: usize| {
-            let is_empty = self.live[i] == 0 && self.liveness_revision[i] <= at;
+            let is_empty = self.summaries[i].live == 0 && self.summaries[i].liveness_revision <= at;
             if is_empty {
                 return ControlFlow::Continue(());
             }
@@ -89,24 +86,26 @@ impl Inner {
     pub fn visit_rows(
         &self,
         bounds: Bounds<'_>,
+        from: i64,
         f: &mut impl FnMut(KeyRows<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let (first, last) = self.span(bounds);
-        (first..=last).try_for_each(|i| self.children[i].visit_rows(self.clip(bounds, i, first, last), f))
+        self.changed_children(bounds, from).try_for_each(|(child, bounds)| child.visit_rows(bounds, from, f))
     }
 
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {
-        let (first, last) = self.span(bounds);
-        let mut next = i64::MAX;
-        for i in first..=last {
-            next = next.min(self.children[i].next_change(self.clip(bounds, i, first, last), from, left)?);
-        }
-        Some(next)
+        let mut changed = self.changed_children(bounds, from);
+        changed.try_fold(i64::MAX, |next, (child, bounds)| Some(next.min(child.next_change(bounds, from, left)?)))
     }
 
-    pub fn subtract_keys(&self, bounds: Bounds<'_>, left: &mut usize) -> Option<()> {
+    pub fn subtract_keys(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<()> {
+        self.changed_children(bounds, from).try_for_each(|(child, bounds)| child.subtract_keys(bounds, from, left))
+    }
+
+    /// Returns the children that may have changed at or after the main revision `from`, with their part of `bounds`.
+    fn changed_children<'a>(&self, bounds: Bounds<'a>, from: i64) -> impl Iterator<Item = (&Node, Bounds<'a>)> {
         let (first, last) = self.span(bounds);
-        (first..=last).try_for_each(|i| self.children[i].subtract_keys(self.clip(bounds, i, first, last), left))
+        let changed = (first..=last).filter(move |i| self.summaries[*i].changed_revision >= from);
+        changed.map(move |i| (&self.children[i], self.clip(bounds, i, first, last)))
     }
 
     pub fn compact(&mut self, key: &[u8], revision: i64, dropped: impl FnMut(Revision)) -> bool {
@@ -118,8 +117,8 @@ impl Inner {
         removed
     }
 
-    pub fn summary(&self) -> (usize, i64) {
-        (self.live.iter().sum(), self.liveness_revision.iter().copied().max().unwrap_or(i64::MIN))
+    pub fn summary(&self) -> Summary {
+        self.summaries.iter().copied().fold(Summary::default(), Summary::merge)
     }
 
     /// Removes and returns the only child. Returns `None` if there are no children.
@@ -132,13 +131,11 @@ impl Inner {
         children
             + self.separators.heap_bytes()
             + self.children.capacity() * size_of::<Node>()
-            + self.live.capacity() * size_of::<usize>()
-            + self.liveness_revision.capacity() * size_of::<i64>()
+            + self.summaries.capacity() * size_of::<Summary>()
     }
 
     fn from_children(separators: PackedKeys, children: Vec<Node>) -> Self {
-        let (live, liveness_revision) = children.iter().map(Node::summary).unzip();
-        Self { separators, children, live, liveness_revision }
+        Self { separators, summaries: children.iter().map(Node::summary).collect(), children }
     }
 
     /// Returns the position of the child to which the key belongs.
@@ -166,13 +163,10 @@ impl Inner {
     fn insert_split(&mut self, i: usize, Split { separator, right }: Split) {
         self.separators.insert(i, &separator);
         growth::reserve(&mut self.children, 1);
-        growth::reserve(&mut self.live, 1);
-        growth::reserve(&mut self.liveness_revision, 1);
+        growth::reserve(&mut self.summaries, 1);
+        self.summaries.insert(i + 1, right.summary());
         self.children.insert(i + 1, right);
-        self.live.insert(i + 1, 0);
-        self.liveness_revision.insert(i + 1, 0);
-        self.update_summary(i);
-        self.update_summary(i + 1);
+        self.summaries[i] = self.children[i].summary();
     }
 
     /// Splits off the upper half of the children. If the new child is the last one, splits off only a quarter, because
@@ -227,7 +221,7 @@ impl Inner {
             (Node::Inner(left), Node::Inner(right)) => left.absorb(&separator, right),
             _ => {}
         }
-        self.update_summary(i);
+        self.summaries[i] = self.children[i].summary();
     }
 
     /// Adds the children of the next node. `separator` separates the two nodes.
@@ -235,34 +229,29 @@ impl Inner {
         self.separators.insert(self.separators.len(), separator);
         self.separators.append(&next.separators);
         self.children.extend(next.children);
-        self.live.extend(next.live);
-        self.liveness_revision.extend(next.liveness_revision);
+        self.summaries.extend(next.summaries);
     }
 
     fn remove(&mut self, i: usize) -> Node {
         if self.separators.len() > 0 {
             self.separators.remove(i.saturating_sub(1));
         }
-        self.live.remove(i);
-        self.liveness_revision.remove(i);
+        self.summaries.remove(i);
         self.children.remove(i)
-    }
-
-    fn update_summary(&mut self, i: usize) {
-        (self.live[i], self.liveness_revision[i]) = self.children[i].summary();
     }
 
     #[cfg(test)]
     pub fn check(&self, bounds: Bounds<'_>) -> usize {
         let len = self.len();
         assert!((1..=MAX_CHILDREN).contains(&len));
-        assert_eq!([self.separators.len() + 1, self.live.len(), self.liveness_revision.len()], [len; 3]);
+        assert_eq!([self.separators.len() + 1, self.summaries.len()], [len; 2]);
         let separators: Vec<_> = (0..len - 1).map(|i| self.separators.key(i)).collect();
         let mut depths = Vec::new();
         for i in 0..len {
             assert!(self.children[i].len() > 0);
-            let (live, liveness_revision) = self.children[i].summary();
-            assert!(self.live[i] == live && self.liveness_revision[i] >= liveness_revision);
+            let (known, exact) = (self.summaries[i], self.children[i].summary());
+            assert!(known.live == exact.live && known.liveness_revision >= exact.liveness_revision);
+            assert!(known.changed_revision >= exact.changed_revision);
             let from = if i == 0 { bounds.from } else { Some(&*separators[i - 1]) };
             let to = if i == len - 1 { bounds.to } else { Some(&*separators[i]) };
             depths.push(self.children[i].check(Bounds { from, to }));

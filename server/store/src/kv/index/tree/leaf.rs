@@ -8,7 +8,7 @@ use super::super::packed_rows::PackedRows;
 use super::super::row::{Row, Version};
 use super::super::tombstones::Tombstones;
 use super::super::{KeyRows, Order};
-use super::{Bounds, Node, Split, WriteEffect};
+use super::{Bounds, Node, Split, Summary, WriteEffect};
 use crate::kv::revision::Revision;
 
 /// Maximum number of keys in a leaf: low enough that shifting keys on insert is cheap, and high enough to amortize the
@@ -172,10 +172,8 @@ impl Leaf {
         removed
     }
 
-    pub fn summary(&self) -> (usize, i64) {
-        let newest = (0..self.len()).map(|slot| self.newest(slot));
-        let live = newest.clone().filter(|row| row.live().is_some()).count();
-        (live, newest.map(|row| row.liveness_revision()).max().unwrap_or(i64::MIN))
+    pub fn summary(&self) -> Summary {
+        (0..self.len()).map(|slot| Summary::from(self.newest(slot))).fold(Summary::default(), Summary::merge)
     }
 
     /// Returns true if merging with the next leaf would leave spare capacity.

@@ -1,6 +1,7 @@
 //! A counted (order-statistic) B+tree. For each child, an inner node knows how many keys exist and the newest revision
 //! at which one was created or deleted. So it takes only two searches to count the keys in a range. For an old
-//! revision, only the leaves that have changed since must be visited too.
+//! revision, only the leaves that have changed since must be visited too. Watchers skip the children that haven't
+//! changed at all.
 
 mod inner;
 mod leaf;
@@ -18,6 +19,34 @@ pub use leaf::Leaf;
 pub enum Node {
     Leaf(Leaf),
     Inner(Inner),
+}
+
+/// What an inner node knows about a child. Both revisions are upper bounds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Summary {
+    /// The number of keys that exist at the newest revision.
+    live: usize,
+    /// The last main revision that created or deleted a key. For reads at or after it, `live` is valid.
+    liveness_revision: i64,
+    /// The last main revision that wrote a key.
+    changed_revision: i64,
+}
+
+impl From<Row> for Summary {
+    fn from(newest: Row) -> Self {
+        let live = usize::from(newest.live().is_some());
+        Self { live, liveness_revision: newest.liveness_revision(), changed_revision: newest.at().main }
+    }
+}
+
+impl Summary {
+    fn merge(self, other: Self) -> Self {
+        Self {
+            live: self.live + other.live,
+            liveness_revision: self.liveness_revision.max(other.liveness_revision),
+            changed_revision: self.changed_revision.max(other.changed_revision),
+        }
+    }
 }
 
 /// The effect of a write on a node. The parent updates its counts with it.
@@ -99,14 +128,16 @@ impl Node {
         }
     }
 
-    /// Calls `f` for each key within `bounds`, including deleted keys.
+    /// Calls `f` for each key within `bounds`, including deleted keys. Skips the leaves that haven't changed at or
+    /// after the main revision `from`.
     pub fn visit_rows(
         &self,
         bounds: Bounds<'_>,
+        from: i64,
         f: &mut impl FnMut(KeyRows<'_>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
-            Node::Inner(inner) => inner.visit_rows(bounds, f),
+            Node::Inner(inner) => inner.visit_rows(bounds, from, f),
             Node::Leaf(leaf) => leaf.visit_rows(bounds, f),
         }
     }
@@ -120,10 +151,10 @@ impl Node {
         }
     }
 
-    /// Subtracts the number of keys within `bounds` from `left`, including deleted ones. `None` if there are more.
-    pub fn subtract_keys(&self, bounds: Bounds<'_>, left: &mut usize) -> Option<()> {
+    /// Subtracts the number of keys that [`Node::visit_rows`] would visit from `left`. `None` if there are more.
+    pub fn subtract_keys(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<()> {
         match self {
-            Node::Inner(inner) => inner.subtract_keys(bounds, left),
+            Node::Inner(inner) => inner.subtract_keys(bounds, from, left),
             Node::Leaf(leaf) => leaf.subtract_keys(bounds, left),
         }
     }
@@ -163,9 +194,7 @@ impl Node {
         }
     }
 
-    /// Returns the number of keys in this subtree that exist at the newest revision, and the last main revision at
-    /// which one of its keys was created or deleted.
-    fn summary(&self) -> (usize, i64) {
+    fn summary(&self) -> Summary {
         match self {
             Node::Inner(inner) => inner.summary(),
             Node::Leaf(leaf) => leaf.summary(),

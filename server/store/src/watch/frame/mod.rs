@@ -1,6 +1,9 @@
 //! The events of one revision.
 
+mod watched;
+
 use bytes::Bytes;
+pub use watched::WatchedEvents;
 
 use super::KeyBounds;
 use crate::kv::revision::Revision;
