@@ -1,7 +1,7 @@
 //! Charges a response's data to its connection, until the connection has sent it.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Response;
@@ -18,7 +18,7 @@ const MIN_SHARED_BYTES: usize = 16 << 10;
 
 struct Charged<C> {
     data: Bytes,
-    _charge: Arc<C>,
+    _charge: C,
 }
 
 impl<C> AsRef<[u8]> for Charged<C> {
@@ -27,20 +27,45 @@ impl<C> AsRef<[u8]> for Charged<C> {
     }
 }
 
-/// The charges for the streams' data, by its address. An event that many streams send is charged to the first.
+/// The streams' large data, by its address. An event that many streams send is charged once, to the connection that has
+/// held it longest.
 #[derive(Default)]
-pub(super) struct SharedCharges(Mutex<HashMap<usize, Weak<SharedCharge>>>);
+pub(super) struct SharedCharges(Mutex<HashMap<usize, SharedCharge>>);
 
 struct SharedCharge {
-    charge: Charge,
-    address: usize,
+    /// Numbered in the order of their arrival. The first has the charge.
+    holders: BTreeMap<u64, Arc<Account>>,
+    _charge: Charge,
 }
 
-impl Drop for SharedCharge {
+struct Holder {
+    account: Arc<Account>,
+    address: usize,
+    bytes: usize,
+    number: u64,
+}
+
+impl Holder {
+    fn new(account: &Arc<Account>, data: &Bytes) -> Self {
+        let (address, bytes) = (data.as_ptr().addr(), data.len());
+        let first = || SharedCharge { holders: BTreeMap::new(), _charge: account.charge(Part::Connections, bytes) };
+        let mut all = account.memory.shared_charges.0.lock();
+        let holders = &mut all.entry(address).or_insert_with(first).holders;
+        let number = holders.last_key_value().map_or(0, |(last, _)| last + 1);
+        holders.insert(number, Arc::clone(account));
+        Self { account: Arc::clone(account), address, bytes, number }
+    }
+}
+
+impl Drop for Holder {
     fn drop(&mut self) {
-        let mut all = self.charge.account().memory.shared_charges.0.lock();
-        if all.get(&self.address).is_some_and(|found| found.strong_count() == 0) {
-            all.remove(&self.address);
+        let mut all = self.account.memory.shared_charges.0.lock();
+        let Some(shared) = all.get_mut(&self.address) else { return };
+        shared.holders.remove(&self.number);
+        match shared.holders.first_key_value() {
+            None => drop(all.remove(&self.address)),
+            Some((first, next)) if *first > self.number => shared._charge = next.charge(Part::Connections, self.bytes),
+            Some(_) => {}
         }
     }
 }
@@ -59,17 +84,12 @@ pub fn charged_for(rpc: &Charge, data: Bytes, earlier: Option<Arc<Charge>>) -> B
     if !rpc.is_for_stream() || earlier.is_some() || data.len() < MIN_CHARGED_BYTES {
         return charged(data, Some(account), earlier);
     }
-    let (address, charge) = (data.as_ptr().addr(), || account.charge(Part::Connections, data.len()));
-    if data.len() < MIN_SHARED_BYTES {
-        return Bytes::from_owner(Charged { _charge: Arc::new(charge()), data });
+    match data.len() {
+        bytes @ ..MIN_SHARED_BYTES => {
+            Bytes::from_owner(Charged { _charge: account.charge(Part::Connections, bytes), data })
+        }
+        _ => Bytes::from_owner(Charged { _charge: Holder::new(account, &data), data }),
     }
-    let mut all = account.memory.shared_charges.0.lock();
-    let _charge = all.get(&address).and_then(Weak::upgrade).unwrap_or_else(|| {
-        let first = Arc::new(SharedCharge { charge: charge(), address });
-        all.insert(address, Arc::downgrade(&first));
-        first
-    });
-    Bytes::from_owner(Charged { data, _charge })
 }
 
 /// The body also holds the charge for its `rpc`.
@@ -97,5 +117,15 @@ mod tests {
         assert!(responses.is_some());
         drop((unsent, responses));
         assert!(held() == before && other.memory.shared_charges.0.lock().is_empty());
+    }
+
+    #[test]
+    fn charge_moves_to_the_connection_that_has_not_sent_the_event() {
+        let (accounts, event) = (account::for_test([1, 2]), Bytes::from(vec![0; 8 << 20]));
+        let [sent, _unsent] = accounts.each_ref().map(|one| charged_for(&one.charge_rpc(true), event.clone(), None));
+        let are_charged = || accounts.each_ref().map(|account| account.bytes.total() >= event.len());
+        assert_eq!(are_charged(), [true, false]);
+        drop(sent);
+        assert_eq!(are_charged(), [false, true]);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_machine::mark;
 use tokio::sync::watch;
 
@@ -379,12 +379,17 @@ impl Hub {
         self.shared.counters.streams.fetch_sub(1, Ordering::Relaxed);
         let mut index = self.shared.index.lock();
         let inbox = index.inboxes[slot as usize].take();
+        if let Some(inbox) = inbox.as_ref().filter(|inbox| inbox.waiting.load(Ordering::Relaxed)) {
+            index.waiting.retain(|other| !Arc::ptr_eq(other, inbox));
+        }
         for range in ranges {
             index.unsubscribe(slot, range);
             if let Some(inbox) = inbox.as_ref().filter(|_| range.is_all_keys()) {
                 let needed = inbox.needed.get().min(inbox.first_unread()).min(self.revision().saturating_add(1));
                 index.ended = Some((needed, Instant::now()));
             }
+            // The writer must not wait for all ranges of a large stream.
+            MutexGuard::bump(&mut index);
         }
         index.free.push(slot);
     }

@@ -15,6 +15,7 @@ use crate::kv::revision::Revision;
 pub(super) struct Slot {
     pub(super) frame: Arc<Frame>,
     previous: Box<[OnceLock<Option<Bytes>>]>,
+    is_sorted_by_key: OnceLock<bool>,
     frame_bytes: usize,
     /// Bytes of cached `prev_kv` values that count towards the ring's size.
     previous_bytes: AtomicUsize,
@@ -23,7 +24,13 @@ pub(super) struct Slot {
 impl Slot {
     fn new(frame: Arc<Frame>) -> Arc<Self> {
         let previous = frame.events.iter().map(|_| OnceLock::new()).collect();
-        Arc::new(Self { frame_bytes: frame.cost(), frame, previous, previous_bytes: AtomicUsize::new(0) })
+        let (is_sorted_by_key, previous_bytes) = Default::default();
+        Arc::new(Self { frame_bytes: frame.cost(), frame, previous, is_sorted_by_key, previous_bytes })
+    }
+
+    /// That is so if the revision has deleted a range, or the keys of a lease.
+    pub(super) fn is_sorted_by_key(&self) -> bool {
+        *self.is_sorted_by_key.get_or_init(|| self.frame.events.is_sorted_by(|one, next| one.key <= next.key))
     }
 
     fn bytes(&self) -> usize {

@@ -83,11 +83,7 @@ async fn stream_has_no_work_for_events_that_its_filters_drop() {
     assert!(!cursor.has_work());
     cursor.watch(2, spec(false)).unwrap();
     subject.apply_all(vec![put("a", "2"), delete("a", "")]);
-    let received = cursor.advance().await.unwrap().into_iter().map(|batch| match batch {
-        WatchBatch::Events { watch_id, events, .. } => (watch_id, events.len()),
-        WatchBatch::Compacted { .. } => panic!("{batch:?}"),
-    });
-    assert_eq!(Vec::from_iter(received), [(2, 2), (1, 1)]);
+    assert_eq!(event_counts(&mut cursor).await, [(2, 2), (1, 1)]);
 }
 
 #[tokio::test]
@@ -101,6 +97,32 @@ async fn new_watcher_gets_no_progress_from_the_backlog_of_its_stream() {
     assert_eq!([1, 2].map(|id| cursor.report_progress(id, false)), [Some(1), None]);
     cursor.advance().await.unwrap();
     assert_eq!(cursor.report_progress(2, false), Some(2));
+}
+
+#[tokio::test]
+async fn stream_finds_its_few_events_of_a_large_deletion_in_one_step() {
+    let mut subject = TestStore::in_memory();
+    subject.apply_all((10_000..20_000).map(|key| put(&key.to_string(), "")).collect());
+    let [mut few, mut all] = [(); 2].map(|()| cursor(&subject));
+    let spec = |key, range_end| {
+        let Query { range, filters, prev_kv } = query(key, range_end);
+        WatchSpec { range, start_revision: 0, filters, prev_kv, fragment: false }
+    };
+    all.watch(0, spec("1", "2")).unwrap();
+    for (key, range_end) in [("12005", "12020"), ("12000", "12010"), ("12007", ""), ("19998", "\0"), ("0", "")] {
+        few.watch(0, spec(key, range_end)).unwrap();
+    }
+    subject.delete("1", "2");
+    assert_eq!(event_counts(&mut few).await, [(1, 10), (0, 15), (2, 1), (3, 2)]);
+}
+
+/// Takes a step, and returns the watch ID and the number of events of each batch.
+async fn event_counts(cursor: &mut Cursor) -> Vec<(i64, usize)> {
+    let count = |batch| match batch {
+        WatchBatch::Events { watch_id, events, .. } => (watch_id, events.len()),
+        WatchBatch::Compacted { .. } => panic!("{batch:?}"),
+    };
+    cursor.advance().await.unwrap().into_iter().map(count).collect()
 }
 
 fn cursor(subject: &TestStore) -> Cursor {

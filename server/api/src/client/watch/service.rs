@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::{Stream, stream};
+use futures::Stream;
 use quorate_activity::{Client, open, top};
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_server::Watch;
@@ -161,11 +161,7 @@ impl Watch for Service {
         let send_timer = SendTimer::new(self.metrics.clone());
         let caller = StreamContext { metadata, extensions, client: OnceLock::new(), user: OnceLock::new() };
         let session = Session::new(shared, caller, cursor, requests, Box::pin(end), send_timer);
-        // The connection polls the session directly, without a queue, so a slow client exerts backpressure.
-        let responses = stream::unfold(Box::new(session), |mut session| async move {
-            session.next().await.map(|response| (response, session))
-        });
-        Ok(body::respond(Box::pin(responses)))
+        Ok(body::respond(session.into_stream()))
     }
 }
 

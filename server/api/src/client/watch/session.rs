@@ -5,8 +5,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, stream};
 use prost::Message;
+use quorate_machine::threads;
 use quorate_proto::go_status;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_create_request::FilterType;
@@ -16,7 +17,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::progress::Progress;
 use super::send_timer::SendTimer;
-use super::service::Shared;
+use super::service::{ResponseStream, Shared};
 use super::{Admitted, StreamContext, responses};
 use crate::client::decode_error;
 use crate::coop::Pause;
@@ -25,6 +26,8 @@ use crate::coop::Pause;
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 /// A client that resumes creates all its watchers at once. Those that are created together catch up together.
 const MAX_REQUESTS_PER_STEP: usize = 256;
+/// Removing this many watchers takes a few milliseconds. A stream with more is closed on another thread.
+const MAX_CLOSED_INLINE: usize = 1000;
 
 pub(super) struct Session {
     shared: Arc<Shared>,
@@ -74,8 +77,15 @@ impl Session {
         }
     }
 
+    /// The connection polls the session directly, without a queue, so a slow client exerts backpressure.
+    pub(super) fn into_stream(self) -> ResponseStream {
+        Box::pin(stream::unfold(Open(Some(Box::new(self))), |mut open| async move {
+            open.0.as_mut()?.next().await.map(|response| (response, open))
+        }))
+    }
+
     /// Returns the next message, or the status that ends the stream.
-    pub(super) async fn next(&mut self) -> Option<Result<pb::WatchResponse, Status>> {
+    async fn next(&mut self) -> Option<Result<pb::WatchResponse, Status>> {
         if self.ended {
             return None;
         }
@@ -311,6 +321,17 @@ impl Session {
             self.responses.push_back(responses::progress(self.header(revision), watch_id));
         }
         !self.responses.is_empty()
+    }
+}
+
+/// Has a session until its stream is dropped.
+struct Open(Option<Box<Session>>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        if let Some(session) = self.0.take_if(|session| session.counted.len() > MAX_CLOSED_INLINE) {
+            threads::clean_up(move || drop(session));
+        }
     }
 }
 

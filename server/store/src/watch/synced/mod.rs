@@ -2,6 +2,7 @@
 
 mod prev_kvs;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use prev_kvs::PrevKvs;
@@ -20,6 +21,8 @@ const UNSHARED_ENTRY_BYTES: usize = 1 << 10;
 const MAX_COMPARISONS: usize = 8192;
 /// A comparison counts for the size of a step like this many bytes, even if a filter drops its event.
 const COMPARISON_BYTES: usize = 16;
+/// A binary search for a watcher's events takes about as long as matching this many events.
+const EVENTS_PER_SEARCH: usize = 16;
 
 /// An event of the current step, by its position in the step's frames.
 #[derive(Debug, Clone, Copy)]
@@ -87,9 +90,12 @@ impl Cursor {
     /// Queues the events of one revision for the watchers that match them. Stops and returns `None` if the revision is
     /// large.
     fn match_frame(&mut self, slot: &Arc<Slot>, slot_index: usize, prev_kvs: &mut PrevKvs) -> Option<Size> {
+        let (frame, found) = (&*slot.frame, self.search_frame(slot));
+        let all = 0..frame.events.len();
+        let spans = found.as_deref().unwrap_or(std::slice::from_ref(&all));
         let Self { matcher, watchers, dirty, hub, history, copies, .. } = self;
-        let frame = &*slot.frame;
-        let mut comparisons_left = (MAX_COMPARISONS + watchers.len()).checked_sub(frame.events.len())?;
+        let mut comparisons_left =
+            (MAX_COMPARISONS + watchers.len()).checked_sub(spans.iter().map(Range::len).sum())?;
         if frame.gap.is_some() && watchers.values().any(|watcher| watcher.may_miss_events_of(frame)) {
             return None;
         }
@@ -101,7 +107,7 @@ impl Cursor {
         // etcd reads the previous version at the revision before the event. That revision must not be compacted.
         let has_previous = frame.revision > history.compact_revision();
         let (mut bytes, mut pair_bytes, mut entries) = (0, 0, 0);
-        for (at, event) in frame.events.iter().enumerate() {
+        for (at, event) in spans.iter().cloned().flatten().map(|at| (at, &frame.events[at])) {
             let previous = event.prev.filter(|_| has_previous && !event.create);
             let (mut comparisons, mut sent, mut sent_with_previous) = (0, 0, 0);
             matcher.visit(&event.key, |id| {
@@ -130,6 +136,25 @@ impl Cursor {
             }
         }
         Some(Size { step_bytes: bytes, own_bytes: entries * entry_bytes + own_copies * pair_bytes })
+    }
+
+    /// Returns the positions of the stream's events, if a search is quicker than matching all of them. A deletion of
+    /// many keys would otherwise cost each stream that watches one of them as much as a stream that watches all.
+    fn search_frame(&self, slot: &Slot) -> Option<Vec<Range<usize>>> {
+        let events = &slot.frame.events;
+        let is_quicker = (self.watchers.len() * EVENTS_PER_SEARCH) < events.len().min(MAX_COMPARISONS);
+        (is_quicker && slot.is_sorted_by_key()).then_some(())?;
+        let mut spans = Vec::from_iter(self.ranges().map(|(_, range)| {
+            let start = events.partition_point(|event| event.key < range.as_request().0);
+            start..start + events[start..].partition_point(|event| range.contains(&event.key))
+        }));
+        spans.sort_unstable_by_key(|span| span.start);
+        let mut covered = 0;
+        for span in &mut spans {
+            *span = span.start.max(covered)..span.end.max(covered);
+            covered = span.end;
+        }
+        Some(spans)
     }
 
     /// Turns the queued events of the first `count` slots into responses, and drops the others.

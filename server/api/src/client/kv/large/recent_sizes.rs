@@ -10,6 +10,8 @@ use quorate_store::{ReadSize, Store};
 use tokio::time::Instant;
 
 const MAX_RANGES: usize = 32;
+/// Nothing accounts for the memory of these ranges.
+const MAX_KEY_BYTES: usize = 4 << 10;
 /// A size stays valid for this multiple of the time that it took to measure, but at most for `MAX_AGE`.
 const AGE_FACTOR: u32 = 50;
 const MAX_AGE: Duration = Duration::from_millis(500);
@@ -30,6 +32,9 @@ impl RecentSizes {
     pub(super) fn size(&self, store: &Store, range: &pb::RangeRequest) -> ReadSize {
         self.try_size(store, range).unwrap_or_else(|| {
             let (started, size) = (Instant::now(), store.read_size(range));
+            if range.key.len().max(range.range_end.len()) > MAX_KEY_BYTES {
+                return size;
+            }
             // The request's keys may be slices of a large message.
             let [key, range_end] = [&range.key, &range.range_end].map(|key| key.to_vec().into());
             let range = pb::RangeRequest { key, range_end, ..range.clone() };
