@@ -14,7 +14,7 @@ use super::{Account, Charge, Part};
 /// The charge for an RPC covers smaller data.
 const MIN_CHARGED_BYTES: usize = 4 << 10;
 /// Streams copy smaller data, instead of sharing it.
-const MIN_SHARED_BYTES: usize = 16 << 10;
+const MIN_SHARED_BYTES: usize = 32 << 10;
 
 struct Charged<C> {
     data: Bytes,

@@ -26,8 +26,10 @@ pub struct Change {
 
 impl Change {
     pub fn from_event(event: &Event) -> Result<Self, String> {
-        let pair = (event.kind == Kind::Put).then(|| Self::decode(event.kind, &event.kv)).transpose()?;
-        Ok(Self { key: event.key.clone(), pair: pair.and_then(|change| change.pair) })
+        match event.kind {
+            Kind::Put => Self::decode(Kind::Put, &event.kv),
+            Kind::Delete => Ok(Self { key: event.key.clone(), pair: None }),
+        }
     }
 
     /// Decodes an event as a client gets it.

@@ -16,7 +16,7 @@ use super::matcher::{Matcher, Matches};
 use super::needed::{NONE, Needed, STALL_TIMEOUT};
 use super::readers::Readers;
 use super::ring::{Ring, Slot};
-use super::{Event, Filters, Frame, Kind, Options, Range, Subscription, WatchSpec};
+use super::{Event, Filters, Frame, Options, Range, Subscription, WatchSpec};
 use crate::kv::revision::Revision;
 
 /// The limits of one stream shrink by at most this factor. Its connection's buffers then take more than its events.
@@ -121,8 +121,9 @@ impl StreamIndex {
                 woken.push(Arc::clone(inbox));
             }
         };
-        let matches = self.find_matches(frames);
-        for &(kind, Matches { subscribers, first, last, count }) in matches.iter().flatten() {
+        let events = || frames.iter().flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event)));
+        let matches = self.matcher.group(events(), MAX_MATCHES.max(4 * events().count()));
+        for &Matches { subscribers, kind, first, last, count } in matches.iter().flatten() {
             subscribers.each(&mut |(slot, filters)| {
                 let inbox = self.inboxes[slot as usize].iter().filter(|_| !filters.excludes(kind));
                 inbox.for_each(|inbox| add(inbox, first, last, count));
@@ -136,18 +137,6 @@ impl StreamIndex {
             let is_newer = |inbox: &&Arc<Inbox>| inbox.subscription.load(Ordering::Relaxed) > gap.complete_through;
             self.inboxes.iter().flatten().filter(is_newer).for_each(|inbox| add(inbox, revision, revision, 1));
         }
-    }
-
-    /// Returns the watched ranges with events, in the order of their first revisions. `None` if that takes too long.
-    fn find_matches(&self, frames: &[Arc<Frame>]) -> Option<Vec<(Kind, Matches<'_, Subscriber>)>> {
-        let events = || frames.iter().flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event)));
-        let (limit, mut all) = (MAX_MATCHES.max(4 * events().count()), Vec::new());
-        for kind in [Kind::Put, Kind::Delete] {
-            let keys = events().filter(|(_, event)| event.kind == kind).map(|(at, event)| (at, &event.key[..]));
-            all.extend(self.matcher.group(keys, limit)?.into_iter().map(|matches| (kind, matches)));
-        }
-        all.sort_by_key(|(_, matches)| matches.first);
-        Some(all)
     }
 
     fn unsubscribe(&mut self, slot: u32, range: &Range) {

@@ -49,7 +49,12 @@ fn history_returns_events_with_their_previous_versions() {
 
 #[tokio::test]
 async fn live_and_historical_events_match_for_put_and_delete_in_txn() {
-    let mut subject = TestStore::in_memory();
+    let dir = tempfile::tempdir().unwrap();
+    compare_live_and_historical_events(TestStore::in_memory()).await;
+    compare_live_and_historical_events(TestStore::in_dir(dir.path())).await;
+}
+
+async fn compare_live_and_historical_events(mut subject: TestStore) {
     let watch = |subject: &TestStore| {
         let (mut cursor, Query { range, filters, prev_kv }) = (cursor(subject), query("a", ""));
         cursor.watch(0, WatchSpec { range, start_revision: 2, filters, prev_kv, fragment: false }).unwrap();

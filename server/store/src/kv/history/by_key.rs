@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::kv::index::{KeyRange, KeyRows, Row};
 use crate::kv::revision::Revision;
 use crate::kv::row::{KeyValueRef, RowKey};
-use crate::watch::{Event, Events};
+use crate::watch::{Event, Events, Kind};
 
 /// The writer is locked out for this many keys and rows, which take about 0.1 ms.
 const VISITS_PER_LOCK: usize = 4096;
@@ -16,7 +16,7 @@ const MIN_UNSORTED: usize = 256;
 
 struct Change {
     at: Revision,
-    is_deletion: bool,
+    kind: Kind,
     prev: Option<Revision>,
     /// An estimate of [`Event::cost`].
     bytes: usize,
@@ -35,7 +35,8 @@ impl Read<'_> {
     /// Completes the read. Returns false instead if it would visit more than `max_keys`, or the index lacks rows.
     pub(super) fn by_key(&self, from: Revision, max_keys: usize, events: &mut Events) -> Result<bool, Error> {
         let Some(Changes { list, rest, .. }) = self.find_changes(from, max_keys, events) else { return Ok(false) };
-        let key = |change: &Change| if change.is_deletion { RowKey::tombstone } else { RowKey::put }(change.at);
+        let key =
+            |change: &Change| if change.kind == Kind::Delete { RowKey::tombstone } else { RowKey::put }(change.at);
         let keys: Vec<RowKey> = list.iter().map(key).collect();
         for ((change, key), row) in list.iter().zip(&keys).zip(self.backend.rows(&keys)?) {
             match row {
@@ -82,19 +83,13 @@ impl Read<'_> {
                 break;
             }
             visits += 1;
-            let is_deletion = matches!(row, Row::Tombstone(_));
-            let is_excluded = if is_deletion { self.query.filters.no_delete } else { self.query.filters.no_put };
-            if at < from || is_excluded {
+            let kind = if matches!(row, Row::Tombstone(_)) { Kind::Delete } else { Kind::Put };
+            if at < from || self.query.filters.excludes(kind) {
                 continue;
             }
             let is_creation = row.live().is_some_and(|version| version.version == 1);
             let bytes = Event::OVERHEAD_BYTES + 2 * rows.key.len() + row.live().map_or(0, |put| put.value_bytes);
-            changes.list.push(Change {
-                at,
-                is_deletion,
-                prev: prev.filter(|_| self.query.prev_kv && !is_creation),
-                bytes,
-            });
+            changes.list.push(Change { at, kind, prev: prev.filter(|_| self.query.prev_kv && !is_creation), bytes });
             if changes.list.len() >= 2 * changes.sorted + MIN_UNSORTED {
                 self.keep_earliest(earlier, changes);
             }

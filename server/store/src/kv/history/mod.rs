@@ -1,8 +1,8 @@
 //! Reads the MVCC history for lagging (unsynced) watchers.
 //!
-//! Rows are stored by revision. A scan is best if the watcher wants most of them, and the index if few keys of its range
-//! have changed. Neither is known in advance. So a read tries both in turn, with a growing allowance, and costs at most a few
-//! times what the better one does.
+//! Rows are stored by revision. A scan is best if the watcher wants most of them, and the index if few keys of its
+//! range have changed. Neither is known in advance. So a read tries both in turn, with a growing allowance, and costs
+//! at most a few times what the better one does.
 
 mod by_key;
 

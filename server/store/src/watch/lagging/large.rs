@@ -147,12 +147,9 @@ impl Cursor {
 /// Returns the positions within which each watcher's range has events of each kind.
 fn find_events(matcher: &Matcher<i64>, frame: &Frame) -> Vec<(i64, Kind, Range<usize>)> {
     let mut found = Vec::new();
-    for kind in [Kind::Put, Kind::Delete] {
-        let events = (0..).zip(&frame.events).filter(|(_, event)| event.kind == kind);
-        let groups = matcher.group(events.map(|(at, event)| (at, &event.key[..])), usize::MAX);
-        for Matches { subscribers, first, last, .. } in groups.into_iter().flatten() {
-            subscribers.each(&mut |id| found.push((id, kind, first as usize..last as usize + 1)));
-        }
+    let groups = matcher.group((0..).zip(&frame.events), usize::MAX);
+    for Matches { subscribers, kind, first, last, .. } in groups.into_iter().flatten() {
+        subscribers.each(&mut |id| found.push((id, kind, first as usize..last as usize + 1)));
     }
     found
 }

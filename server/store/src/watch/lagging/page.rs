@@ -71,7 +71,7 @@ impl Job {
             }
             let previous = event.prev.filter(|_| at.main > compacted && !event.create);
             let previous = previous.map_or(Ok(None), |previous| history.kv_at(previous))?;
-            let delivery = Delivery { revision: at.main, kind: event.kind, kv: event.kv, previous };
+            let delivery = Delivery::new(at.main, &event, previous);
             bytes += memory_bytes(&delivery);
             events.push(delivery);
         }

@@ -8,7 +8,7 @@ use std::hash::Hash;
 use bytes::Bytes;
 use intervals::IntervalTree;
 
-use super::Range;
+use super::{Event, Kind, Range};
 
 #[derive(Debug, Clone)]
 pub(super) struct Matcher<T> {
@@ -16,10 +16,11 @@ pub(super) struct Matcher<T> {
     spans: IntervalTree<T>,
 }
 
-/// The keys that match one range.
+/// The events of one kind that match one range.
 pub(super) struct Matches<'a, T> {
     pub(super) subscribers: &'a Subscribers<T>,
-    /// The positions of the first and the last of these keys.
+    pub(super) kind: Kind,
+    /// The positions of the first and the last of these events.
     pub(super) first: i64,
     pub(super) last: i64,
     pub(super) count: usize,
@@ -75,19 +76,19 @@ impl<T: Copy + Eq + Hash> Matcher<T> {
         self.visit_ranges(key, |subscribers| subscribers.each(&mut visit));
     }
 
-    /// Matches many keys, each with an ascending position, at a cost that doesn't depend on the number of subscribers
-    /// to a range. Returns the ranges in the order of their first keys, or `None` after `limit` matches.
-    pub(super) fn group<'k>(
+    /// Matches many events, each with an ascending position, at a cost that doesn't depend on the number of subscribers
+    /// to a range. Returns the groups in the order of their first events, or `None` after `limit` matches.
+    pub(super) fn group<'e>(
         &self,
-        keys: impl Iterator<Item = (i64, &'k [u8])>,
+        events: impl Iterator<Item = (i64, &'e Event)>,
         mut limit: usize,
     ) -> Option<Vec<Matches<'_, T>>> {
         let (mut groups, mut by_address) = (Vec::<Matches<'_, T>>::new(), HashMap::new());
-        for (position, key) in keys {
+        for (position, &Event { ref key, kind, .. }) in events {
             let mut found = 0;
             self.visit_ranges(key, |subscribers| {
-                let index = *by_address.entry(std::ptr::from_ref(subscribers)).or_insert_with(|| {
-                    groups.push(Matches { subscribers, first: position, last: position, count: 0 });
+                let index = *by_address.entry((std::ptr::from_ref(subscribers), kind)).or_insert_with(|| {
+                    groups.push(Matches { subscribers, kind, first: position, last: position, count: 0 });
                     groups.len() - 1
                 });
                 groups[index].last = position;

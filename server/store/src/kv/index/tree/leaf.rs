@@ -135,8 +135,9 @@ impl Leaf {
     }
 
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {
-        self.subtract_keys(bounds, left)?;
-        Some(self.slots(bounds).map(|slot| self.next_change_at(slot, from)).min().unwrap_or(i64::MAX))
+        let slots = self.slots(bounds);
+        *left = left.checked_sub(slots.len())?;
+        Some(slots.map(|slot| self.next_change_at(slot, from)).min().unwrap_or(i64::MAX))
     }
 
     pub fn subtract_keys(&self, bounds: Bounds<'_>, left: &mut usize) -> Option<()> {
