@@ -2,9 +2,8 @@
 //! membership and the new consistent index.
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
+use std::fs::File;
 use std::io::{Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -13,7 +12,7 @@ use quorate_format::revision::{Revision, RevisionKey};
 
 use crate::etcd_wal::{COMMIT_TERM, commit_index};
 use crate::leases::Leases;
-use crate::{Cluster, Error};
+use crate::{Cluster, Error, unnamed};
 
 /// etcd's buckets that a restore rewrites.
 const REWRITTEN_BUCKETS: [&str; 5] = ["key", "lease", "meta", "members", "members_removed"];
@@ -87,8 +86,8 @@ pub struct RestoreStats {
     pub bumped: Option<i64>,
 }
 
-/// Writes the database as a file in etcd's format, and syncs it. `cluster` is the new membership. Without it, the
-/// membership and the log position stay those of the snapshot.
+/// Writes the database as a file in etcd's format, and syncs it. [`unnamed::link`] gives it the name `path`. `cluster`
+/// is the new membership. Without it, the membership and the log position stay those of the snapshot.
 ///
 /// Calls `progress` with the size in bytes of each row.
 pub fn write(
@@ -97,14 +96,13 @@ pub fn write(
     cluster: Option<&Cluster>,
     contents: Contents<'_>,
     progress: &mut dyn FnMut(usize),
-) -> Result<RestoreStats, Error> {
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let file = file.map_err(|source| Error::Open { path: path.to_owned(), source })?;
+) -> Result<(File, RestoreStats), Error> {
+    let file = unnamed::create(path).map_err(|source| Error::Open { path: path.to_owned(), source })?;
     let mut rows = RowWriter::create(file)?;
     let written = copy(snapshot, &mut rows, cluster, contents, progress)?;
     let (file, _) = rows.finish()?;
     file.sync_all().map_err(|source| Error::Sync { path: path.to_owned(), source })?;
-    Ok(written)
+    Ok((file, written))
 }
 
 /// Passes all rows of the new database to `rows`. The other parameters are those of [`write()`].
@@ -311,8 +309,8 @@ mod tests {
     fn restore(snapshot: &Reader, contents: Contents<'_>) -> Result<(Reader, RestoreStats), Error> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
-        let written = write(snapshot, &path, None, contents, &mut |_| {})?;
-        let reader = Reader::open(&path).unwrap();
+        let (file, written) = write(snapshot, &path, None, contents, &mut |_| {})?;
+        let reader = Reader::new(file).unwrap();
         reader.check().unwrap();
         Ok((reader, written))
     }

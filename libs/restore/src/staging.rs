@@ -3,10 +3,11 @@
 //!
 //! `--data-dir` and `--wal-dir` may be mount points, which can't be renamed, so staging happens inside them.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::{MEMBER, RESTORING};
@@ -15,7 +16,7 @@ use quorate_format::file::origin::Origin;
 use crate::database::{self, Contents, RestoreStats};
 use crate::dir::sync;
 use crate::leftovers::{self, WAL_MARKER, WAL_STAGING_DIR, exists, segment_in};
-use crate::{Cluster, Error, Leftovers, TargetDirs, etcd_wal, store};
+use crate::{Cluster, Error, Leftovers, TargetDirs, etcd_wal, store, unnamed};
 
 /// Makes the server ignore `--force-new-cluster` until it has started without the flag.
 const FORCED_MARKER: &str = "forced";
@@ -38,6 +39,8 @@ pub struct Staging<'a> {
     member: PathBuf,
     snap: PathBuf,
     wal: PathBuf,
+    /// The database in etcd's format. It has no name yet, so that a killed restore leaves no keys or values behind.
+    database: OnceLock<File>,
     /// Whether this restore has renamed its staging directory to `member`.
     in_place: bool,
     published: bool,
@@ -59,19 +62,26 @@ enum PublishStep {
     /// Moves the WAL into `--wal-dir`, if set. This must precede `RenameMember`: a server that found `member` without a
     /// WAL would start as a new member.
     RenameWal,
+    LinkDatabase,
     RenameMember,
 }
 
-const STEPS: [PublishStep; 4] =
-    [PublishStep::Sync, PublishStep::WriteMarker, PublishStep::RenameWal, PublishStep::RenameMember];
+const STEPS: [PublishStep; 5] = [
+    PublishStep::Sync,
+    PublishStep::WriteMarker,
+    PublishStep::RenameWal,
+    PublishStep::LinkDatabase,
+    PublishStep::RenameMember,
+];
 
 impl<'a> Staging<'a> {
     /// Creates the directories under temporary names.
     pub fn create(dirs: &'a TargetDirs, format: Format, on_cleanup_error: CleanupErrorHandler) -> Result<Self, Error> {
         let member = dirs.data_dir.join(RESTORING);
         let wal = dirs.wal_dir.as_ref().map_or_else(|| member.join("wal"), |wal_dir| wal_dir.join(WAL_STAGING_DIR));
-        let snap = member.join("snap");
-        let staging = Self { dirs, format, member, snap, wal, in_place: false, published: false, on_cleanup_error };
+        let (snap, database) = (member.join("snap"), OnceLock::new());
+        let staging =
+            Self { dirs, format, member, snap, wal, database, in_place: false, published: false, on_cleanup_error };
         for path in [&staging.snap, &staging.wal] {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
             created.map_err(|source| Error::CreateDir { path: path.clone(), source })?;
@@ -94,7 +104,12 @@ impl<'a> Staging<'a> {
             forced.and_then(|file| file.sync_all()).map_err(Error::Publish)?;
         }
         match self.format {
-            Format::Etcd => database::write(snapshot, &self.snap.join("db"), Some(cluster), contents, progress),
+            Format::Etcd => {
+                let (file, written) =
+                    database::write(snapshot, &self.snap.join("db"), Some(cluster), contents, progress)?;
+                self.database.get_or_init(|| file);
+                Ok(written)
+            }
             Format::Quorate(create_store) => {
                 let mut store = create_store(&self.member.join("store"))?;
                 let written = database::copy(snapshot, &mut *store, Some(cluster), contents, progress)?;
@@ -138,6 +153,10 @@ impl<'a> Staging<'a> {
                 sync(wal_dir)
             }
             (PublishStep::WriteMarker | PublishStep::RenameWal, None) => Ok(()),
+            (PublishStep::LinkDatabase, _) => {
+                self.database.get().map_or(Ok(()), |file| unnamed::link(file, &self.snap.join("db")))?;
+                sync(&self.snap)
+            }
             (PublishStep::RenameMember, _) => {
                 fs::rename(&self.member, data_dir.join(MEMBER))?;
                 self.in_place = true;
@@ -234,6 +253,15 @@ mod tests {
         let log = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
         assert!(segment_in(&log).exists() && data_dir.join("member/snap/db").exists());
         assert!(!data_dir.join(RESTORING).exists());
+    }
+
+    #[test]
+    fn restore_killed_before_it_is_complete_leaves_no_data() {
+        let dir = tempfile::tempdir().unwrap();
+        interrupt(dir.path(), None, &[PublishStep::Sync, PublishStep::WriteMarker, PublishStep::RenameWal]);
+        let snap = dir.path().join(RESTORING).join("snap");
+        let names = Vec::from_iter(fs::read_dir(snap).unwrap().map(|entry| entry.unwrap().file_name()));
+        assert_eq!(names, ["0000000000000001-0000000000000001.snap"]);
     }
 
     #[test]
