@@ -6,7 +6,8 @@ metadata:
 spec:
   replicas: 3
   storage:
-    size: 1Gi
+    # Enough for the default quota of 2 GiB, the WAL, and the files that RocksDB rewrites.
+    size: 8Gi
   # Without requests, a member can starve on a busy node and stall its leader.
   resources:
     requests:

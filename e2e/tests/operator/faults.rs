@@ -93,13 +93,13 @@ pub async fn single_member_that_rebuilds_its_store_is_reported(env: &mut Operato
     assert_eq!(etcdctl_in(env, "sample", &["get", "k"]).await, "k\nv\n");
 }
 
-/// With `QUORATE_E2E_REAL_QUOTA` set, the manifest keeps its quota of 512 MiB.
+/// With `QUORATE_E2E_REAL_QUOTA` set, the manifest keeps its quota of 2 GiB.
 pub async fn sample_takes_ten_quotas_of_overwrites_without_a_failed_write(env: &mut OperatorEnv) {
     const WRITERS: usize = 8;
     const VALUE_BYTES: usize = 64 << 10;
     let sample = std::fs::read_to_string(repository().join("docs/operator/sample.yaml")).unwrap();
     let (manifest, quota_bytes) = match std::env::var_os("QUORATE_E2E_REAL_QUOTA") {
-        Some(_) => (sample, 512 << 20),
+        Some(_) => (sample, 2 << 30),
         None => (sample.replace("  storage:", "  etcd: {quotaBackendBytes: 16777216}\n  storage:"), 16 << 20),
     };
     env.apply(&manifest).await.unwrap();

@@ -11,6 +11,8 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::volume::Volume;
 use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::recovery::full_disk::{put_until_refused, wait_until_writable};
 
@@ -176,7 +178,7 @@ async fn periodic_compaction_continues_across_restarts() {
     .unwrap();
 }
 
-/// These are the sizes of docs/operator/sample.yaml. That volume can't hold a full database beside the WAL.
+/// The operator chooses this quota for a volume of 1 GiB. That volume can't hold a full database beside the WAL.
 #[tokio::test]
 #[ignore = "needs root, time"]
 async fn history_never_fills_a_disk_of_twice_the_quota() {
@@ -187,6 +189,26 @@ async fn history_never_fills_a_disk_of_twice_the_quota() {
 #[ignore = "needs root, time"]
 async fn history_never_fills_a_disk_that_has_other_files() {
     overwrite_on_disk(Cluster::builder(Flavour::Quorate, 1).prepare().unwrap(), 4096, 3072).await;
+}
+
+/// The WAL and the rows that RocksDB has yet to rewrite then fill the disk again and again, for a moment.
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn overwrites_of_live_data_near_the_quota_fail_no_write_on_a_disk_of_twice_the_quota() {
+    const KEYS: usize = 420;
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag(quota(512 << 20)).prepare().unwrap();
+    let volume = Volume::tmpfs(cluster.dir(), 1024).await.unwrap();
+    cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
+    cluster.launch_all().await.unwrap();
+    let (mut client, value) = (cluster.client().await.unwrap(), noise(1 << 20));
+    let mut random = StdRng::seed_from_u64(0);
+    // Overwrites in the order of the keys would empty whole SST files, which frees their space sooner.
+    for (count, key) in (0..KEYS).chain((0..1200).map(|_| random.random_range(0..KEYS))).enumerate() {
+        let written = client.put(format!("key {key}"), value.clone(), None).await;
+        written.unwrap_or_else(|error| panic!("put {count}: {error}"));
+    }
+    let log = cluster.member(0).running().unwrap().log();
+    assert!(log.contains("no space left on the disk"), "the disk was never full: {log}");
 }
 
 async fn overwrite_on_disk(mut cluster: Cluster, size_mib: u32, other_mib: u64) {

@@ -1,13 +1,20 @@
 //! Backend quota (space quota, NOSPACE alarm): estimates how much a request grows the database and checks that it fits,
 //! by etcd's rules.
 
+use std::time::Duration;
+
+use parking_lot::Mutex;
 use quorate_format::go_size::format_size;
 use quorate_proto::served::etcdserverpb as pb;
+use tokio::time::Instant;
 use tonic::Status;
 
 /// Estimated storage overhead per key-value pair: its index entry and metadata.
 const PAIR_OVERHEAD_BYTES: usize = 256;
 pub const LEASE_BYTES: usize = 64;
+/// How long writes wait after the disks have filled up. `etcdctl` gives up after five seconds.
+const RECLAIM_TIME: Duration = Duration::from_secs(3);
+const RECLAIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The reason why the database may not grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +23,26 @@ pub enum NoSpace {
     DisksFull,
     /// The database would reach this quota in bytes.
     Quota(u64),
+}
+
+/// Since when writes have found most members' disks full.
+#[derive(Default)]
+pub struct FullDisks(Mutex<Option<Instant>>);
+
+impl FullDisks {
+    /// Returns whether the disks are still full once the members have had time to reclaim space. They purge their WAL
+    /// when their disk fills up, which usually frees enough.
+    pub async fn stay_full(&self, are_full: impl Fn() -> bool) -> bool {
+        while are_full() {
+            if self.0.lock().get_or_insert_with(Instant::now).elapsed() >= RECLAIM_TIME {
+                return true;
+            }
+            // The box keeps this rare case out of every write's future.
+            Box::pin(tokio::time::sleep(RECLAIM_POLL_INTERVAL)).await;
+        }
+        *self.0.lock() = None;
+        false
+    }
 }
 
 /// Returns why a request that adds `cost_bytes` doesn't fit, or `None` if it does. A zero-cost request always fits, so
@@ -96,5 +123,20 @@ mod tests {
         assert_eq!(check(10, false, 90, Some(100)), Some(NoSpace::Quota(100)));
         assert_eq!(check(10, false, 90, None), None);
         assert_eq!(check(1, true, 0, None), Some(NoSpace::DisksFull));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_wait_only_just_after_the_disks_have_filled_up() {
+        let disks = FullDisks::default();
+        let write = async |full_for| {
+            let started = Instant::now();
+            (disks.stay_full(|| started.elapsed() < full_for).await, started.elapsed())
+        };
+        let (brief, long) = (Duration::from_secs(1), Duration::MAX);
+        assert_eq!(write(brief).await, (false, brief));
+        assert_eq!(write(long).await, (true, RECLAIM_TIME));
+        assert_eq!(write(long).await, (true, Duration::ZERO));
+        assert_eq!(write(Duration::ZERO).await, (false, Duration::ZERO));
+        assert_eq!(write(brief).await, (false, brief));
     }
 }
