@@ -29,11 +29,16 @@ pub struct Contents<'a> {
     pub changes: Option<&'a mut dyn Changes>,
     /// Number to add to the latest revision. The resulting revision is marked as compacted.
     pub bump_revision: Option<u64>,
+    /// Selects rows of the bucket `key` to leave out, because the compaction after the bump would remove them.
+    pub is_superseded: Option<RowFilter<'a>>,
     /// Raises the remaining TTL of every lease to this, in seconds. It counts from the first election.
     pub remaining_ttl_s: Option<i64>,
     /// Replaces these buckets of the snapshot. They must not be among those that a restore rewrites.
     pub replaced: Buckets,
 }
+
+/// Takes a row's revision and value.
+pub type RowFilter<'a> = &'a dyn Fn(Revision, &[u8]) -> bool;
 
 /// All rows of small buckets, by the bucket's name.
 pub type Buckets = BTreeMap<&'static str, BTreeMap<Vec<u8>, Vec<u8>>>;
@@ -74,7 +79,7 @@ pub enum Change {
 /// Summary of the database that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreStats {
-    /// Number of rows in the bucket `key`, excluding the placeholder row of a revision bump.
+    /// Number of rows in the bucket `key`, with the superseded ones, and without the placeholder of a revision bump.
     pub rows: u64,
     /// Number of `rows` that came from [`Changes`] and not from the snapshot.
     pub changes: u64,
@@ -113,7 +118,7 @@ pub(crate) fn copy(
     contents: Contents<'_>,
     progress: &mut dyn FnMut(usize),
 ) -> Result<RestoreStats, Error> {
-    let Contents { last_revision, changes, bump_revision, remaining_ttl_s, mut replaced } = contents;
+    let Contents { last_revision, changes, bump_revision, is_superseded, remaining_ttl_s, mut replaced } = contents;
     let mut meta = all_rows(snapshot, "meta")?;
     let compacted = compacted(&meta)?;
     if let Some(wanted) = last_revision.filter(|wanted| *wanted < compacted) {
@@ -134,7 +139,7 @@ pub(crate) fn copy(
 
     let mut leases = Leases::default();
     rows.start_bucket(KEY_BUCKET)?;
-    let mut keys = KeyBucketWriter { rows: &mut *rows, last_revision, count: 0, latest: 0, progress };
+    let mut keys = KeyBucketWriter { rows: &mut *rows, last_revision, is_superseded, count: 0, latest: 0, progress };
     if let Some(bucket) = snapshot.bucket(b"key")? {
         keys.copy(&bucket)?;
     }
@@ -185,6 +190,7 @@ pub(crate) fn copy(
 struct KeyBucketWriter<'a> {
     rows: &'a mut dyn Rows,
     last_revision: Option<i64>,
+    is_superseded: Option<RowFilter<'a>>,
     count: u64,
     latest: i64,
     progress: &'a mut dyn FnMut(usize),
@@ -204,13 +210,15 @@ impl KeyBucketWriter<'_> {
 
     /// Writes a row. Returns false, and writes nothing, if its revision is after `last_revision`.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
-        let revision = RevisionKey::parse(key)?.revision.main;
-        if self.last_revision.is_some_and(|last| last < revision) {
+        let revision = RevisionKey::parse(key)?.revision;
+        if self.last_revision.is_some_and(|last| last < revision.main) {
             return Ok(false);
         }
-        self.rows.put(KEY_BUCKET, key, value)?;
+        if !self.is_superseded.is_some_and(|is_superseded| is_superseded(revision, value)) {
+            self.rows.put(KEY_BUCKET, key, value)?;
+        }
         self.count += 1;
-        self.latest = revision;
+        self.latest = revision.main;
         (self.progress)(key.len() + value.len());
         Ok(true)
     }

@@ -76,6 +76,42 @@ async fn same_command_starts_empty_and_then_survives_three_disasters() {
 }
 
 #[tokio::test]
+async fn compacting_restore_needs_space_for_the_live_data_and_not_for_its_history() {
+    let (fixture, source) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    let mut client = source.client().await.unwrap();
+    for key in ["unchanged", "overwritten", "overwritten", "deleted", "recreated"] {
+        client.put(key, "old", None).await.unwrap();
+    }
+    fixture.succeeds(&format!("take {}", endpoints(&source))).await;
+    let _recorder = fixture.record(&format!("{} --interval-ms=100", endpoints(&source))).await;
+    for key in ["overwritten", "new", "brief", "recreated"].repeat(20) {
+        client.put(key, vec![b'v'; 100 << 10], None).await.unwrap();
+    }
+    client.delete("recreated", None).await.unwrap();
+    client.put("recreated", "new", None).await.unwrap();
+    client.delete("deleted", None).await.unwrap();
+    let revision = client.delete("brief", None).await.unwrap().header().unwrap().revision();
+    fixture.wait_for_verify(&format!("--at-revision={revision}")).await;
+
+    let (restored, report) = bootstrap(&fixture).await;
+    assert_eq!(report["restored"]["revision"], revision);
+    assert!(report["restored"]["databaseBytes"].as_u64().unwrap() < 1 << 20, "{report}");
+    let mut results = Vec::new();
+    for mut client in [client, restored.client().await.unwrap()] {
+        // A write shows the version and the creation that the server has derived from the rows.
+        for key in ["overwritten", "recreated"] {
+            client.put(key, "next", None).await.unwrap();
+        }
+        let all = client.get("", Some(etcd_client::GetOptions::new().with_all_keys())).await.unwrap();
+        let fields = |pair: &etcd_client::KeyValue| {
+            (pair.key().to_vec(), pair.value().len(), pair.version(), pair.create_revision())
+        };
+        results.push(Vec::from_iter(all.kvs().iter().map(fields)));
+    }
+    assert_eq!((results[0].len(), &results[0]), (4, &results[1]));
+}
+
+#[tokio::test]
 async fn second_restore_of_one_backup_raises_the_revision_and_succeeds_the_first() {
     let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
     let id = fixture.succeeds(&format!("take {}", endpoints(&cluster))).await["backup"]["id"].take();

@@ -13,8 +13,8 @@ use crate::changes::{ChunkStore, ChunkStoreError};
 use crate::manifest::Manifest;
 use crate::restore::access::{Access, Recording};
 use crate::restore::{
-    BackupSelector, DataSource, Error, LOST_LEASE_TTL_S, NewMember, Replay, ReplayBase, RestoreOutcome, SelectedState,
-    StateSelector, await_recorder, snapshot,
+    BackupSelector, DataSource, Error, LOST_LEASE_TTL_S, LastVersions, NewMember, Replay, ReplayBase, RestoreOutcome,
+    SelectedState, StateSelector, await_recorder, snapshot,
 };
 use crate::store::ClientError;
 
@@ -134,16 +134,20 @@ impl Restore {
             }
             None => Vec::new(),
         };
-        let changes = objects.iter().filter(|(name, _)| name.last > manifest.revision);
+        // With a compaction, the space for the changes is known only once they have been read.
+        let changes = objects.iter().filter(|(name, _)| name.last > manifest.revision && !self.mark_compacted);
         prepared.check_space(manifest.database_bytes, changes.map(|(_, bytes)| bytes).sum())?;
 
         let snapshot = Reader::new(fetch(snapshot::temporary_file(prepared.path())?).await?)?;
         let base = ReplayBase::from_snapshot(&snapshot)?;
         let Access { buckets, warning } = self.access(state, &chunk_store, &snapshot).await?;
         prepared.replaced = buckets;
-        let names = objects.into_iter().map(|(name, _)| name).collect();
-        let cluster_id = chunk_store.cluster_id();
-        let replay = target.map(|target| Replay::start(chunk_store, names, cluster_id, &base, target));
+        let names: Vec<_> = objects.into_iter().map(|(name, _)| name).collect();
+        let start = |target| Replay::start(chunk_store.clone(), names.clone(), chunk_store.cluster_id(), &base, target);
+        if let Some(target) = target.filter(|_| self.mark_compacted) {
+            prepared.keep_only(LastVersions::find(start(target), base.revision).await?, manifest.database_bytes)?;
+        }
+        let replay = target.map(start);
         let bump = self.bump(manifest.revision, self.highest_in_store(store, manifest).await);
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached, keys_with_assumed_ttl } =
             prepared.restore(snapshot, bump, None, replay).await?;

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::RESTORING;
-use quorate_restore::database::{Buckets, Contents, RestoreStats};
+use quorate_restore::database::{Buckets, Contents, RestoreStats, RowFilter};
 use quorate_restore::{Cluster, Format, Staging, TargetDirs};
 
 use super::auth::AuthOptions;
 use super::provenance::{self, DataSource, Provenance};
-use super::{Error, Replay, space};
+use super::{Error, LastVersions, Replay, space};
 use crate::changes::RecoveryPoint;
 
 /// Flags for the new member and its data directory, named as in etcd.
@@ -58,6 +58,7 @@ pub struct LockedDataDir {
     auth: AuthOptions,
     /// Buckets to use instead of the snapshot's.
     pub replaced: Buckets,
+    last_versions: Option<LastVersions>,
     /// Holds the lock on the data directory until it is dropped or the process exits.
     dirs: TargetDirs,
 }
@@ -135,6 +136,7 @@ impl NewMember {
             provenance,
             auth: self.auth.clone(),
             replaced: Buckets::new(),
+            last_versions: None,
             dirs,
         }))
     }
@@ -153,6 +155,13 @@ impl LockedDataDir {
     /// Checks that the volume has enough free space. Must be called before anything is downloaded.
     pub fn check_space(&self, database_bytes: u64, changes_bytes: u64) -> Result<(), Error> {
         space::check(&self.data_dir, space::required_bytes(database_bytes, changes_bytes))
+    }
+
+    /// Restores only these versions of the changed keys. Checks the free space beside the downloaded snapshot.
+    pub fn keep_only(&mut self, versions: LastVersions, database_bytes: u64) -> Result<(), Error> {
+        space::check(&self.data_dir, space::required_after_download(database_bytes, versions.bytes()))?;
+        self.last_versions = Some(versions);
+        Ok(())
     }
 
     /// Writes the data directory on a blocking thread.
@@ -182,11 +191,19 @@ impl LockedDataDir {
             tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data directory");
         })?;
         let changes = replay.as_mut().map(|replay| replay as &mut dyn quorate_restore::database::Changes);
+        let filter = self.last_versions.as_ref().map(|versions| |row, value: &[u8]| versions.supersede(row, value));
+        let is_superseded = filter.as_ref().map(|filter| filter as RowFilter<'_>);
+        let replaced = self.replaced.clone();
         let contents =
-            Contents { last_revision: None, changes, bump_revision, remaining_ttl_s, replaced: self.replaced.clone() };
+            Contents { last_revision: None, changes, bump_revision, is_superseded, remaining_ttl_s, replaced };
         let written = staging.write_data(snapshot, &self.cluster, contents, &mut |_| {})?;
         let keys_with_assumed_ttl = replay.as_ref().map_or(Ok(0), |replay| replay.keys_with_assumed_ttl(snapshot))?;
         let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
+        // The last versions must be those of the same changes.
+        let planned = self.last_versions.as_ref().map(|versions| versions.reached);
+        if let Some(reached) = reached.filter(|reached| planned.is_some_and(|planned| planned != reached.revision)) {
+            return Err(Error::ChangesMissing(reached));
+        }
         staging.write_wal(&self.cluster)?;
         let to_error = |source| Error::Dir { path: self.data_dir.clone(), source };
         self.provenance.write(&self.data_dir.join(RESTORING)).map_err(to_error)?;

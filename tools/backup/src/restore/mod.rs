@@ -1,6 +1,7 @@
 //! Restores data directories for new members, from a backup and its change log or from a running cluster.
 //!
 //! - [`choose`] selects the backup, and [`Replay`] streams the changes after it.
+//! - [`LastVersions`] selects those that outlast the compaction after a revision bump.
 //! - [`StateSelector`] adds `--latest`, for which [`succession`] picks the cluster.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
 //! - [`provenance`] recognizes a directory that the same command has written.
@@ -12,6 +13,7 @@ pub mod access;
 mod auth;
 mod data_dir;
 mod error;
+mod last_versions;
 mod latest;
 mod provenance;
 mod replay;
@@ -23,6 +25,7 @@ mod succession;
 pub use auth::AuthState;
 pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome};
 pub use error::Error;
+pub use last_versions::LastVersions;
 pub use latest::{SelectedState, StateSelector};
 pub use provenance::DataSource;
 pub use replay::{LOST_LEASE_TTL_S, Replay, ReplayBase, await_recorder, verify_replay};
