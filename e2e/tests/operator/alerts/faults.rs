@@ -12,15 +12,13 @@ use serde_json::{Value, json};
 use super::prometheus::Prometheus;
 use super::rules::{CASES, name_and_labels};
 use crate::install::chart::HelmEnv;
-use crate::support::namespace::{Namespace, merged, one_shot_schedule, single_member_spec, text};
+use crate::support::namespace::{Namespace, condition, items, merged, one_shot_schedule, single_member_spec, text};
 use crate::support::{etcdctl, scenario, store};
 use crate::tls::tls_secret;
 
 const CLUSTER: &str = "etcdclusters/sample";
 /// A backup is too old after a minute, and the 30 days of [`TestCa`]'s certificates are too short.
 const VALUES: &str = "replicas=1,metrics.rules.backupAgeSeconds=60,metrics.rules.certificateExpirySeconds=3000000";
-/// The operator mends a gap with a backup at once, so only promtool fires this alert.
-const WITHOUT_FAULT: [&str; 1] = ["QuorateBackupGap"];
 
 async fn until_firing(prometheus: &Prometheus<'_>, namespace: Namespace<'_>, alerts: &[&str]) {
     for alert in alerts {
@@ -107,6 +105,28 @@ async fn break_backups(prometheus: &Prometheus<'_>, kubernetes: &Kubernetes) {
     namespace.delete(CLUSTER).await;
 }
 
+/// The operator would mend the gap with a backup at once, so a ResourceQuota allows no Job.
+async fn compact_unrecorded_changes(prometheus: &Prometheus<'_>, kubernetes: &Kubernetes) {
+    let namespace = Namespace::create(kubernetes, "gap").await;
+    namespace.cluster("sample", json!({})).await;
+    namespace.add("EtcdBackupSchedule", "rare", one_shot_schedule(json!({"recorder": {}}))).await;
+    let records = |schedule: &Value| condition(schedule, "Recording")["status"] == "True";
+    namespace.until("the recorder", "etcdbackupschedules/rare", records).await;
+
+    namespace.set_quota(json!({"count/jobs.batch": "0", "pods": "0"})).await;
+    let pods = namespace.get("pods").await;
+    let recorder = items(&pods).iter().find(|pod| pod["metadata"]["ownerReferences"][0]["kind"] == "ReplicaSet");
+    namespace.delete(&format!("pods/{}", text(&recorder.unwrap()["metadata"]["name"]))).await;
+    for value in ["2", "3", "4"] {
+        namespace.put("sample", "key", value).await;
+    }
+    etcdctl::etcdctl(kubernetes, "sample", namespace.name, &["compaction", "4"]).await;
+    namespace.patch_spec("resourcequotas/quota", json!({"hard": {"pods": null}})).await;
+    until_firing(prometheus, namespace, &["QuorateBackupGap"]).await;
+    namespace.delete("etcdbackupschedules/rare").await;
+    namespace.delete(CLUSTER).await;
+}
+
 async fn corrupt_member(prometheus: &Prometheus<'_>, kubernetes: &Kubernetes) {
     let namespace = Namespace::empty(kubernetes, "corrupt").await;
     let cluster = healthy_cluster(prometheus, namespace, json!({"replicas": 3})).await;
@@ -152,7 +172,7 @@ async fn break_operator(prometheus: &Prometheus<'_>, env: &HelmEnv) {
 /// Checks that every alert has fired, and that the series which promtool gets are like the real ones.
 async fn check_cases(prometheus: &Prometheus<'_>) {
     let fired = prometheus.query(r#"last_over_time(ALERTS{alertstate="firing"}[1h])"#).await;
-    let fired = BTreeSet::from_iter(fired.iter().map(|labels| text(&labels["alertname"])).chain(WITHOUT_FAULT));
+    let fired = BTreeSet::from_iter(fired.iter().map(|labels| text(&labels["alertname"])));
     assert_eq!(fired, CASES.iter().map(|(alert, _)| *alert).collect());
     for (name, labels) in CASES.iter().flat_map(|(_, series)| *series).map(name_and_labels) {
         let labels = Vec::from_iter(labels.iter().map(|label| format!(r#"{}!="""#, label.split('=').next().unwrap())));
@@ -177,6 +197,7 @@ async fn prometheus_fires_the_alerts_of_a_default_installation_on_real_faults() 
         vec![
             ("backups", Box::pin(break_backups(&prometheus, kubernetes))),
             ("database", Box::pin(fill_database(&prometheus, kubernetes))),
+            ("gap", Box::pin(compact_unrecorded_changes(&prometheus, kubernetes))),
             ("member", Box::pin(corrupt_member(&prometheus, kubernetes))),
         ],
     );
