@@ -27,7 +27,8 @@ pub fn link(mut file: &File, path: &Path) -> io::Result<()> {
     }
     let descriptor = format!("/proc/self/fd/{}", file.as_raw_fd());
     if rustix::fs::linkat(CWD, descriptor, CWD, path, AtFlags::SYMLINK_FOLLOW).is_ok() {
-        return Ok(());
+        // The link count is the file's own metadata.
+        return file.sync_all();
     }
     // `/proc` isn't mounted, or the file system has no hard links.
     let mut copy = private_file::create(path)?;

@@ -45,7 +45,7 @@ pub struct Restore {
     pub member: NewMember,
 
     /// Increase the latest revision by this amount, so that clients never see the revision decrease
-    #[arg(long, value_name = "REVISIONS", requires = "mark_compacted")]
+    #[arg(long, value_name = "REVISIONS", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
     pub bump_revision: Option<u64>,
 
     /// Bump from the highest revision of the other clusters in the store, if that is higher than the backup's
@@ -145,7 +145,7 @@ impl Restore {
         let names: Vec<_> = objects.into_iter().map(|(name, _)| name).collect();
         let start = |target| Replay::start(chunk_store.clone(), names.clone(), chunk_store.cluster_id(), &base, target);
         if let Some(target) = target.filter(|_| self.mark_compacted) {
-            prepared.keep_only(LastVersions::find(start(target), base.revision).await?, manifest.database_bytes)?;
+            prepared.last_versions = Some(LastVersions::find(start(target), base.revision).await?);
         }
         let replay = target.map(start);
         let bump = self.bump(manifest.revision, self.highest_in_store(store, manifest).await);

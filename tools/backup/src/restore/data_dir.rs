@@ -58,7 +58,8 @@ pub struct LockedDataDir {
     auth: AuthOptions,
     /// Buckets to use instead of the snapshot's.
     pub replaced: Buckets,
-    last_versions: Option<LastVersions>,
+    /// If set, only these versions of the changed keys are restored.
+    pub last_versions: Option<LastVersions>,
     /// Holds the lock on the data directory until it is dropped or the process exits.
     dirs: TargetDirs,
 }
@@ -157,13 +158,6 @@ impl LockedDataDir {
         space::check(&self.data_dir, space::required_bytes(database_bytes, changes_bytes))
     }
 
-    /// Restores only these versions of the changed keys. Checks the free space beside the downloaded snapshot.
-    pub fn keep_only(&mut self, versions: LastVersions, database_bytes: u64) -> Result<(), Error> {
-        space::check(&self.data_dir, space::required_after_download(database_bytes, versions.bytes()))?;
-        self.last_versions = Some(versions);
-        Ok(())
-    }
-
     /// Writes the data directory on a blocking thread.
     pub async fn restore(
         mut self,
@@ -186,6 +180,10 @@ impl LockedDataDir {
         remaining_ttl_s: Option<i64>,
         mut replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
+        if let Some(versions) = &self.last_versions {
+            let kept_bytes = versions.kept_bytes(snapshot)?;
+            space::check(&self.data_dir, space::required_after_download(snapshot.size_bytes(), kept_bytes))?;
+        }
         // Use etcd's format, because the new members may run etcd instead of Quorate.
         let staging = Staging::create(&self.dirs, Format::Etcd, |path, error| {
             tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data directory");

@@ -17,9 +17,10 @@ pub(super) fn required_bytes(database_bytes: u64, changes_bytes: u64) -> u64 {
         .saturating_add(RESERVE_BYTES)
 }
 
-/// Estimates the space for the new database alone, if `rows_bytes` are added to it. Its pages may be half empty.
-pub(super) fn required_after_download(database_bytes: u64, rows_bytes: u64) -> u64 {
-    database_bytes.saturating_add(rows_bytes.saturating_mul(2)).saturating_add(RESERVE_BYTES)
+/// The same beside a downloaded snapshot, if the new database's size is known. The snapshot is deleted before the first
+/// start copies that database.
+pub(super) fn required_after_download(snapshot_bytes: u64, database_bytes: u64) -> u64 {
+    database_bytes.saturating_add(database_bytes.saturating_sub(snapshot_bytes)).saturating_add(RESERVE_BYTES)
 }
 
 pub fn check(dir: &Path, required_bytes: u64) -> Result<(), Error> {
