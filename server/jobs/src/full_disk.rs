@@ -1,6 +1,7 @@
 //! Disk-full handling: notifies the other members, transfers leadership to a member with free space, and reclaims the
 //! space of deleted and compacted data.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -184,7 +185,11 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
             continue;
         }
         let rewritten = store.clone();
-        match background::run("free-space", move || rewritten.defragment()).await {
+        let defragmented = tokio::select! {
+            result = background::run("free-space", move || rewritten.defragment()) => result,
+            never = purge_whenever_full(raft, store) => match never {},
+        };
+        match defragmented {
             Ok(Ok(())) => tracing::info!("reclaimed disk space after compaction"),
             Ok(Err(error)) => {
                 tracing::warn!(
@@ -202,6 +207,20 @@ async fn reclaim_space(raft: &consensus::Handle, store: &Store, gate: &DiskFullG
             return;
         }
         freed = compacted;
+    }
+}
+
+/// A defragmentation can take a minute. If the first of its files make space for writes, their WAL fills the disk again.
+async fn purge_whenever_full(raft: &consensus::Handle, store: &Store) -> Infallible {
+    let mut is_log_purged = true;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !raft.has_full_disk() {
+            is_log_purged = false;
+        } else if !is_log_purged && !lacks_space_to_flush(store).await {
+            raft.engine().purge_applied_log().await;
+            is_log_purged = true;
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use super::auth::{Authenticator, Credentials};
 use super::hook::Hook;
 use super::kv::guard;
 use super::kv::large::RecentSizes;
-use super::kv::quota::{self, FullDisks, NoSpace};
+use super::kv::quota::{self, NoSpace};
 use super::kv::read_limiter::ReadLimiter;
 use super::policy::exemption;
 use super::watch::Reads;
@@ -45,7 +45,6 @@ struct Inner {
     streamed_reads: ReadLimiter,
     page_reads: ReadLimiter,
     estimates: ReadLimiter,
-    full_disks: FullDisks,
     recent_sizes: RecentSizes,
     watched_reads: Arc<Reads>,
     memory: Arc<Memory>,
@@ -111,7 +110,6 @@ impl Member {
             streamed_reads: ReadLimiter::streamed(limits.memory),
             page_reads: ReadLimiter::streamed(limits.memory),
             estimates: ReadLimiter::state(),
-            full_disks: FullDisks::default(),
             recent_sizes: RecentSizes::default(),
             watched_reads: Arc::default(),
             memory: Memory::new(limits.memory),
@@ -358,7 +356,7 @@ impl Member {
             }
             None => self.0.store.size().total.unsigned_abs(),
         };
-        let disks_are_full = cost_bytes > 0 && self.0.full_disks.stay_full(|| self.0.raft.refuses_growth()).await;
+        let disks_are_full = cost_bytes > 0 && quota::disks_stay_full(|| self.0.raft.refuses_growth_for()).await;
         let quota_bytes = match quota::check(cost_bytes, disks_are_full, size, self.0.limits.quota_bytes) {
             None => return Ok(()),
             Some(NoSpace::DisksFull) => return Err(status::no_space()),

@@ -420,7 +420,11 @@ impl Handle {
 
     /// Returns whether writes that grow the data are refused, because most members' disks are full.
     pub fn refuses_growth(&self) -> bool {
-        self.0.local.heartbeats.refuses_growth()
+        self.refuses_growth_for().is_some()
+    }
+
+    pub fn refuses_growth_for(&self) -> Option<Duration> {
+        self.0.local.heartbeats.refuses_growth_for()
     }
 
     /// Returns a counter of store checksum mismatches found on this member or its followers.

@@ -19,6 +19,8 @@ pub struct HeartbeatState {
     /// Returns the index of the last entry in this member's log.
     last_index: Box<dyn Fn() -> u64 + Send + Sync>,
     reports: Mutex<HeartbeatReports>,
+    /// Since when the cluster refuses growth, as far as callers have asked. The disk monitor does several times a second.
+    refuses_since: Mutex<Option<Instant>>,
     /// Counts store checksum mismatches on any member, including this one.
     checksum_mismatches: watch::Sender<u64>,
 }
@@ -119,7 +121,8 @@ impl HeartbeatReports {
 impl HeartbeatState {
     pub fn new(own_id: u64, store: Store, last_index: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let reports = Mutex::new(HeartbeatReports::new(own_id));
-        Self { own_id, store, last_index: Box::new(last_index), reports, checksum_mismatches: watch::Sender::new(0) }
+        let (last_index, refuses_since) = (Box::new(last_index), Mutex::default());
+        Self { own_id, store, last_index, reports, refuses_since, checksum_mismatches: watch::Sender::new(0) }
     }
 
     /// Records whether this member's own disk is full.
@@ -153,9 +156,11 @@ impl HeartbeatState {
         self.reports.lock().on_status(status);
     }
 
-    /// Returns whether the cluster refuses writes that grow its data.
-    pub fn refuses_growth(&self) -> bool {
-        self.reports.lock().refuses_growth()
+    /// Returns for how long the cluster has refused writes that grow its data, or `None` if it accepts them.
+    pub fn refuses_growth_for(&self) -> Option<Duration> {
+        let (reports, mut since) = (self.reports.lock(), self.refuses_since.lock());
+        *since = reports.refuses_growth().then(|| since.unwrap_or_else(Instant::now));
+        since.map(|since| since.elapsed())
     }
 
     /// Builds the leader's heartbeat payload for the follower `target`.
@@ -280,11 +285,18 @@ mod tests {
                     exchange_heartbeat(&leader, follower);
                 }
             }
-            assert_eq!((leader.refuses_growth(), second.refuses_growth()), (refuses, refuses), "{}", full.len());
+            assert_eq!(
+                [&leader, &second].map(|member| member.refuses_growth_for().is_some()),
+                [refuses; 2],
+                "{}",
+                full.len()
+            );
         }
         let (alone, _) = member(LEADER, 1);
         alone.set_disk_full(true);
-        assert!(alone.refuses_growth());
+        assert!(alone.refuses_growth_for().is_some());
+        alone.set_disk_full(false);
+        assert_eq!((alone.refuses_growth_for(), *alone.refuses_since.lock()), (None, None));
     }
 
     #[test]

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_format::go_size::format_size;
 use quorate_proto::served::etcdserverpb as pb;
-use tokio::time::Instant;
 use tonic::Status;
 
 /// Estimated storage overhead per key-value pair: its index entry and metadata.
@@ -25,24 +23,17 @@ pub enum NoSpace {
     Quota(u64),
 }
 
-/// Since when writes have found most members' disks full.
-#[derive(Default)]
-pub struct FullDisks(Mutex<Option<Instant>>);
-
-impl FullDisks {
-    /// Returns whether the disks are still full once the members have had time to reclaim space. They purge their WAL
-    /// when their disk fills up, which usually frees enough.
-    pub async fn stay_full(&self, are_full: impl Fn() -> bool) -> bool {
-        while are_full() {
-            if self.0.lock().get_or_insert_with(Instant::now).elapsed() >= RECLAIM_TIME {
-                return true;
-            }
-            // The box keeps this rare case out of every write's future.
-            Box::pin(tokio::time::sleep(RECLAIM_POLL_INTERVAL)).await;
+/// Returns whether most disks are still full once the members have had time to reclaim space. They purge their WAL when
+/// their disk fills up, which usually frees enough.
+pub async fn disks_stay_full(full_for: impl Fn() -> Option<Duration>) -> bool {
+    while let Some(time) = full_for() {
+        if time >= RECLAIM_TIME {
+            return true;
         }
-        *self.0.lock() = None;
-        false
+        // The box keeps this rare case out of every write's future.
+        Box::pin(tokio::time::sleep(RECLAIM_POLL_INTERVAL)).await;
     }
+    false
 }
 
 /// Returns why a request that adds `cost_bytes` doesn't fit, or `None` if it does. A zero-cost request always fits, so
@@ -127,16 +118,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_wait_only_just_after_the_disks_have_filled_up() {
-        let disks = FullDisks::default();
-        let write = async |full_for| {
-            let started = Instant::now();
-            (disks.stay_full(|| started.elapsed() < full_for).await, started.elapsed())
+        let write = async |full_before, full_until| {
+            let started = tokio::time::Instant::now();
+            let full_for = || Some(full_before + started.elapsed()).filter(|time| *time < full_until);
+            (disks_stay_full(full_for).await, started.elapsed())
         };
-        let (brief, long) = (Duration::from_secs(1), Duration::MAX);
-        assert_eq!(write(brief).await, (false, brief));
-        assert_eq!(write(long).await, (true, RECLAIM_TIME));
-        assert_eq!(write(long).await, (true, Duration::ZERO));
-        assert_eq!(write(Duration::ZERO).await, (false, Duration::ZERO));
-        assert_eq!(write(brief).await, (false, brief));
+        let (zero, brief, long) = (Duration::ZERO, Duration::from_secs(1), Duration::MAX);
+        assert_eq!(write(zero, zero).await, (false, zero));
+        assert_eq!(write(zero, brief).await, (false, brief));
+        assert_eq!(write(zero, long).await, (true, RECLAIM_TIME));
+        assert_eq!(write(RECLAIM_TIME, long).await, (true, zero));
     }
 }
