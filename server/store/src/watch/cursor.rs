@@ -191,7 +191,8 @@ impl Cursor {
             None => self.serve_synced(step_bytes).await?,
         };
         self.is_turn_of_lagging = !serves_lagging;
-        self.step_size.finish(self.has_backlog());
+        // A step that only waited for its read shows nothing about the client's speed.
+        self.step_size.finish(self.has_backlog() && !(serves_lagging && self.lagging.read.is_some()));
         let events = |batch: &WatchBatch| if let WatchBatch::Events { events, .. } = batch { events.len() } else { 0 };
         self.report_backlog(0, if serves_lagging { 0 } else { batches.iter().map(events).sum() });
         debug_assert!(self.dirty.is_empty(), "a step returns every event that it has queued");
@@ -206,11 +207,22 @@ impl Cursor {
     }
 
     pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
-        // Streams that kept memory while they wait could wait for each other.
-        self.step_size.reservation = None;
+        self.release_memory();
         let budget = self.hub.budget();
         self.reservation = Some(budget.reserve(bytes.min(budget.total_bytes())).await.ok_or(Error::NoMemory)?);
         Ok(())
+    }
+
+    /// Call it before waiting for memory. Streams that kept theirs could wait for each other.
+    pub(super) fn release_memory(&mut self) {
+        (self.reservation, self.step_size.reservation, self.lagging.read) = (None, None, None);
+    }
+
+    /// Waits until there may be events for the synced watchers.
+    pub(super) async fn until_unread(&self) {
+        while self.unread.first().is_none() && self.inbox.first_unread() == NONE {
+            self.woken().await;
+        }
     }
 
     /// Returns the revision up to which all events were delivered, except to lagging watchers.

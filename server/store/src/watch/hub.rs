@@ -98,6 +98,8 @@ struct StreamIndex {
     free: Vec<u32>,
     publications: u64,
     last_subscription: Subscription,
+    /// The last revision whose events weren't all matched, so that it may have changed any range.
+    unmatched: i64,
     /// Streams to wake when the next revision is published, even without an event for them.
     waiting: Vec<Arc<Inbox>>,
     /// Where and when the last stream that watched all keys ended, until the next one starts. A recorder or a mirror
@@ -115,7 +117,7 @@ impl StreamIndex {
 
     /// Adds the frames to the inboxes of the streams that watch them, and those streams to `woken`. Only the last frame
     /// may have a gap.
-    fn notify(&self, frames: &[Arc<Frame>], woken: &mut Vec<Arc<Inbox>>) {
+    fn notify(&mut self, frames: &[Arc<Frame>], woken: &mut Vec<Arc<Inbox>>) {
         let mut add = |inbox: &Arc<Inbox>, first, last, events| {
             if inbox.add(RevisionSpan { first, last }, events, self.publications) {
                 woken.push(Arc::clone(inbox));
@@ -124,6 +126,7 @@ impl StreamIndex {
         let events = || frames.iter().flat_map(|frame| frame.events.iter().map(|event| (frame.revision, event)));
         let matches = self.matcher.group(events(), MAX_MATCHES.max(4 * events().count()));
         for &Matches { subscribers, kind, first, last, count } in matches.iter().flatten() {
+            subscribers.record_change(last);
             subscribers.each(&mut |(slot, filters)| {
                 let inbox = self.inboxes[slot as usize].iter().filter(|_| !filters.excludes(kind));
                 inbox.for_each(|inbox| add(inbox, first, last, count));
@@ -131,11 +134,15 @@ impl StreamIndex {
         }
         if let (None, Some(first), Some(last)) = (&matches, frames.first(), frames.last()) {
             self.inboxes.iter().flatten().for_each(|inbox| add(inbox, first.revision, last.revision, 0));
+            self.unmatched = last.revision;
         }
         if let Some((revision, gap)) = frames.last().and_then(|frame| Some((frame.revision, frame.gap.as_ref()?))) {
             // The removed events may be for watchers that were created meanwhile.
             let is_newer = |inbox: &&Arc<Inbox>| inbox.subscription.load(Ordering::Relaxed) > gap.complete_through;
             self.inboxes.iter().flatten().filter(is_newer).for_each(|inbox| add(inbox, revision, revision, 1));
+            if self.last_subscription > gap.complete_through {
+                self.unmatched = revision;
+            }
         }
     }
 
@@ -210,6 +217,7 @@ impl Hub {
             return;
         }
         shared.ring.write().clear(revision);
+        index.unmatched = revision;
         let mut woken = index.start_publication();
         for inbox in index.inboxes.iter().flatten() {
             mark!("watch: snapshot is installed under an open stream");
@@ -387,13 +395,23 @@ impl Hub {
     /// call.
     pub(super) fn subscribe(&self, slot: u32, spec: &WatchSpec) -> (Subscription, i64) {
         let mut index = self.shared.index.lock();
-        index.matcher.insert(&spec.range, (slot, spec.filters));
+        let revision = self.shared.revision.load(Ordering::Relaxed);
+        if index.matcher.insert(&spec.range, (slot, spec.filters)) {
+            // Nothing is known about the range's earlier revisions.
+            index.matcher.get(&spec.range).inspect(|subscribers| subscribers.record_change(revision));
+        }
         index.ended.take_if(|_| spec.range.is_all_keys());
         index.last_subscription += 1;
         if let Some(inbox) = &index.inboxes[slot as usize] {
             inbox.subscription.store(index.last_subscription, Ordering::Relaxed);
         }
-        (index.last_subscription, self.shared.revision.load(Ordering::Relaxed))
+        (index.last_subscription, revision)
+    }
+
+    /// Returns the last revision that may have changed a watched range. Unlike the history, it outlasts compactions.
+    pub(super) fn last_change(&self, range: &Range) -> i64 {
+        let index = self.shared.index.lock();
+        index.matcher.get(range).map_or(i64::MAX, |subscribers| subscribers.changed().max(index.unmatched))
     }
 
     /// Call it when the stream's last watcher of `range` is gone.

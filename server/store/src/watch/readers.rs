@@ -1,5 +1,6 @@
 //! Runs the streams' slow work on threads that may block, a few at a time.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use quorate_machine::threads;
@@ -16,7 +17,7 @@ const THREADS: usize = 2;
 pub(super) struct Readers {
     pub(super) prev_kvs: Queue,
     pub(super) large_frames: Queue,
-    /// For watchers that start a few revisions back, as after a list. Their streams usually have synced watchers too.
+    /// For watchers that have almost caught up. Their stream waits for these reads.
     pub(super) recent_history: Queue,
     pub(super) history: Queue,
 }
@@ -28,24 +29,24 @@ impl Default for Readers {
     }
 }
 
+/// Work that goes on whether it is polled or not, until it is dropped.
+pub(super) type Task<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + Sync>>;
+
 /// Serves streams in the order of their arrival.
 #[derive(Debug)]
 pub(super) struct Queue(Arc<Semaphore>);
 
 impl Queue {
-    pub(super) async fn run<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
-        self.run_unless(|| None, work).await
+    pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Task<T> {
+        self.run_unless(|| None, work)
     }
 
     /// Needs no thread if `done` has the result by the caller's turn, because an earlier stream has done the work.
-    pub(super) async fn run_unless<T: Send + 'static>(
+    pub(super) fn run_unless<T: Send + 'static>(
         &self,
         done: impl FnOnce() -> Option<T> + Send + 'static,
         work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
+    ) -> Task<T> {
         let permits = Arc::clone(&self.0);
         // A connection stops polling a stream whose client doesn't read. The task frees the permit nevertheless.
         let task = tokio::spawn(async move {
@@ -61,6 +62,7 @@ impl Queue {
             });
             running.await.map_err(Error::Task)?
         });
-        AbortOnDropHandle::new(task).await.map_err(Error::Task)?
+        let task = AbortOnDropHandle::new(task);
+        Box::pin(async { task.await.map_err(Error::Task)? })
     }
 }

@@ -318,6 +318,42 @@ async fn streams_that_are_not_polled_leave_history_to_others() {
 }
 
 #[tokio::test]
+async fn synced_watcher_does_not_wait_for_the_history_of_another() {
+    let mut subject = TestStore::in_memory();
+    subject.apply_all((0..2000).map(|number| put(if number < 10 { "old" } else { "other" }, "")).collect());
+    let mut cursor = watch(&subject, ["new", ""], 0);
+    cursor.watch(1, spec(["old", ""], 2)).unwrap();
+    // On this runtime, the read can't start before the test awaits something.
+    let mut context = Context::from_waker(Waker::noop());
+    {
+        let mut step = std::pin::pin!(cursor.advance());
+        assert!(step.as_mut().poll(&mut context).is_pending());
+        subject.apply_all(vec![put("new", ""), put("old", "")]);
+        assert!(step.poll(&mut context).is_ready(), "the step waits for the history");
+    }
+    assert_eq!(next_events(&mut cursor).await[0].revision, 2002);
+    let mut revisions = Vec::new();
+    while revisions.len() < 11 {
+        revisions.extend(next_events(&mut cursor).await.iter().map(|event| event.revision));
+    }
+    assert_eq!(revisions, Vec::from_iter((2..12).chain([2003])));
+    assert_eq!(cursor.progress(), Some(2003));
+}
+
+#[tokio::test]
+async fn idle_watcher_survives_the_compaction_that_cancels_a_busy_one_of_its_stream() {
+    let watch_options = watch::Options { ring_bytes: 1, ..Default::default() };
+    let options = Options { watch: watch_options, ..options() };
+    let mut subject = TestStore::new(Store::open_on(Arc::new(MemoryBackend::default()), options).unwrap());
+    let mut cursor = watch(&subject, ["idle", ""], 0);
+    cursor.watch(1, spec(["busy", ""], 0)).unwrap();
+    subject.apply_all(vec![put("busy", "1"), put("busy", "2"), put("busy", "3"), compact(4)]);
+    assert!(matches!(next_batch(&mut cursor).await, Ok(WatchBatch::Compacted { watch_id: 1, .. })));
+    subject.put("idle", "1");
+    assert_eq!(next_events(&mut cursor).await[0].revision, 5);
+}
+
+#[tokio::test]
 async fn resumed_watchers_read_only_their_own_rows_and_share_them() {
     let (mut subject, backend) = observe(MemoryBackend::default(), |_: &MemoryBackend| ());
     subject.apply_all((0..2000).map(|number| put(&(number % 200).to_string(), "value")).collect());

@@ -92,7 +92,7 @@ impl Cursor {
         let revision = first.through + 1;
         // Reading twice gives the exact size. Streams that reserved page by page could wait for each other.
         let (bytes, budget_bytes) = (self.measure(job, first).await?, self.hub.budget().total_bytes());
-        (self.reservation, self.step_size.reservation) = (None, None);
+        self.release_memory();
         if bytes <= budget_bytes {
             self.reservation = self.hub.budget().reserve(bytes).await;
         }

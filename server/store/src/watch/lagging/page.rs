@@ -48,9 +48,7 @@ impl Job {
         if self.frame.is_some() || self.from.sub > 0 {
             return self.read(history, limit);
         }
-        if let Some(mut page) = hub.cache().get(&self.query, self.from.main, self.to, limit.between_revisions_bytes) {
-            let compacted = history.compact_revision();
-            page.events.iter_mut().take_while(|one| one.revision <= compacted).for_each(|one| one.previous = None);
+        if let Some(page) = hub.cache().get(&self.query, self.from.main, self.to, limit.between_revisions_bytes) {
             return Ok(page);
         }
         let page = self.read(history, limit)?;

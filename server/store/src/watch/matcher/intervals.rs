@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::Subscribers;
+use super::{Set, Subscribers};
 
 type Link = Option<u32>;
 
@@ -78,9 +78,13 @@ impl<T: Copy + Eq + std::hash::Hash> IntervalTree<T> {
         self.root = self.unlink(self.root, found);
         let node = &mut self.nodes[found as usize];
         (node.start, node.end, node.max_end) = (Bytes::new(), Some(Bytes::new()), Some(Bytes::new()));
-        (node.left, node.right, node.subscribers) = (None, None, Subscribers::None);
+        (node.left, node.right, node.subscribers) = (None, None, Subscribers::new(Set::None));
         self.free.push(found);
         true
+    }
+
+    pub(super) fn get(&self, start: &Bytes, end: Option<&Bytes>) -> Option<&Subscribers<T>> {
+        Some(&self.nodes[self.find(start, end)? as usize].subscribers)
     }
 
     /// Calls `visit` with the subscribers of every range that contains `key`.
@@ -133,7 +137,7 @@ impl<T: Copy + Eq + std::hash::Hash> IntervalTree<T> {
             priority: self.seed,
             left: None,
             right: None,
-            subscribers: Subscribers::One(subscriber),
+            subscribers: Subscribers::new(Set::One(subscriber)),
         };
         if let Some(at) = self.free.pop() {
             self.nodes[at as usize] = node;

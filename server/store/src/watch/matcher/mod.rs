@@ -4,6 +4,7 @@ mod intervals;
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use intervals::IntervalTree;
@@ -42,7 +43,7 @@ impl<T: Copy + Eq + Hash> Matcher<T> {
                     false
                 }
                 None => {
-                    self.keys.insert(key.clone(), Subscribers::One(subscriber));
+                    self.keys.insert(key.clone(), Subscribers::new(Set::One(subscriber)));
                     true
                 }
             },
@@ -62,6 +63,14 @@ impl<T: Copy + Eq + Hash> Matcher<T> {
                 true
             }
             Range::Span { start, end } => self.spans.remove(start, end.as_ref(), subscriber),
+        }
+    }
+
+    /// Returns the subscribers to exactly this range.
+    pub(super) fn get(&self, range: &Range) -> Option<&Subscribers<T>> {
+        match range {
+            Range::Key(key) => self.keys.get(key),
+            Range::Span { start, end } => self.spans.get(start, end.as_ref()),
         }
     }
 
@@ -106,52 +115,80 @@ impl<T: Copy + Eq + Hash> Matcher<T> {
     }
 }
 
-/// A set of subscribers. A single subscriber, which is the usual case, takes no extra memory.
+/// The subscribers to one range.
+#[derive(Debug)]
+pub(super) struct Subscribers<T> {
+    set: Set<T>,
+    /// The hub records here the last revision that may have changed the range, while it holds matches that borrow this.
+    changed: AtomicI64,
+}
+
+/// A single subscriber, which is the usual case, takes no extra memory.
 #[derive(Debug, Clone)]
-pub(super) enum Subscribers<T> {
+enum Set<T> {
     None,
     One(T),
     #[allow(clippy::box_collection, reason = "keeps the usual case small: there are two of these for every watcher")]
     Many(Box<HashSet<T>>),
 }
 
+impl<T: Clone> Clone for Subscribers<T> {
+    fn clone(&self) -> Self {
+        Self { set: self.set.clone(), changed: self.changed().into() }
+    }
+}
+
+impl<T> Subscribers<T> {
+    fn new(set: Set<T>) -> Self {
+        Self { set, changed: AtomicI64::new(0) }
+    }
+
+    pub(super) fn changed(&self) -> i64 {
+        self.changed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_change(&self, revision: i64) {
+        self.changed.fetch_max(revision, Ordering::Relaxed);
+    }
+}
+
 impl<T: Copy + Eq + Hash> Subscribers<T> {
-    pub(super) fn insert(&mut self, subscriber: T) {
-        match self {
-            Self::None => *self = Self::One(subscriber),
-            Self::One(only) if *only == subscriber => {}
-            Self::One(first) => *self = Self::Many(Box::new(HashSet::from([*first, subscriber]))),
-            Self::Many(many) => {
+    fn insert(&mut self, subscriber: T) {
+        match &mut self.set {
+            Set::None => self.set = Set::One(subscriber),
+            Set::One(only) if *only == subscriber => {}
+            Set::One(first) => self.set = Set::Many(Box::new(HashSet::from([*first, subscriber]))),
+            Set::Many(many) => {
                 many.insert(subscriber);
             }
         }
     }
 
     /// Removes a subscriber. Returns false if it wasn't in the set.
-    pub(super) fn remove(&mut self, subscriber: T) -> bool {
-        match self {
-            Self::One(only) if *only == subscriber => {
-                *self = Self::None;
+    fn remove(&mut self, subscriber: T) -> bool {
+        match &mut self.set {
+            Set::One(only) if *only == subscriber => {
+                self.set = Set::None;
                 true
             }
-            Self::None | Self::One(_) => false,
-            Self::Many(many) => many.remove(&subscriber),
+            Set::None | Set::One(_) => false,
+            Set::Many(many) => many.remove(&subscriber),
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        match self {
-            Self::None => true,
-            Self::One(_) => false,
-            Self::Many(many) => many.is_empty(),
+    fn is_empty(&self) -> bool {
+        match &self.set {
+            Set::None => true,
+            Set::One(_) => false,
+            Set::Many(many) => many.is_empty(),
         }
     }
 
     pub(super) fn each(&self, visit: &mut impl FnMut(T)) {
-        match self {
-            Self::None => {}
-            Self::One(only) => visit(*only),
-            Self::Many(many) => many.iter().copied().for_each(visit),
+        match &self.set {
+            Set::None => {}
+            Set::One(only) => visit(*only),
+            Set::Many(many) => many.iter().copied().for_each(visit),
         }
     }
 }

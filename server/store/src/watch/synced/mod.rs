@@ -10,6 +10,7 @@ use quorate_machine::mark;
 
 use super::batch::EVENT_OVERHEAD_BYTES;
 use super::ring::Slot;
+use super::watcher::Watcher;
 use super::{Cursor, Delivery, Error, WatchBatch};
 
 /// Memory of a response's entry, for an event that the streams share.
@@ -174,11 +175,14 @@ impl Cursor {
         batches
     }
 
-    /// Jumps to the newest revision because the ring buffer has evicted unread events. The watchers read them from
-    /// history.
+    /// Jumps to the newest revision because the ring buffer has evicted unread events. Their watchers read them from
+    /// history. The others stay synced, so that a compaction can't cancel them.
     fn skip_to_head(&mut self) {
         mark!("watch: stream falls behind the ring buffer");
-        let is_affected = |id: &&i64| self.watchers[*id].next_revision <= self.head;
+        let is_affected = |id: &&i64| {
+            let Watcher { spec, next_revision, .. } = &self.watchers[*id];
+            (self.position + 1).max(*next_revision) <= self.hub.last_change(&spec.range).min(self.head)
+        };
         for id in Vec::from_iter(self.watchers.keys().filter(is_affected).copied()) {
             self.fall_behind(id, self.position + 1);
         }
