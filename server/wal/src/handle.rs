@@ -236,6 +236,11 @@ impl Wal {
         self.shared().state.lock().catalog.boundaries().skip(kept).find(|index| *index <= max_index).unwrap_or(0)
     }
 
+    /// Waits until the WAL has started a segment since this last returned. Only one task may wait.
+    pub async fn rotated(&self) {
+        self.shared().rotated.notified().await;
+    }
+
     /// Returns the entries in a range of indexes. Recent entries come from memory. Others are read from disk, which
     /// blocks the thread and verifies their checksums. Returns fewer entries if the WAL ends before the range does, or
     /// if their data would exceed `limit_bytes`. But it always returns at least one entry if the range has any.

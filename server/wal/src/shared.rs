@@ -28,6 +28,8 @@ pub(super) struct Shared {
     pub(super) not_empty: Condvar,
     /// Notified when the queue is drained. Blocked callers wait on it.
     pub(super) not_full: Notify,
+    /// Notified when the writer has started a new segment.
+    pub(super) rotated: Notify,
     pub(super) failure: watch::Sender<Option<WriteFailure>>,
     pub(super) disk: Arc<dyn Disk>,
     /// Stops the writing of summaries.

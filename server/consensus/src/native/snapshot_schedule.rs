@@ -44,8 +44,8 @@ impl SnapshotSchedule {
         Self { snapshot_count, last_applied: None }
     }
 
-    /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`] in which entries were
-    /// applied.
+    /// Returns whether to take a snapshot now. Expects at least one call in each [`CHECK_INTERVAL`] in which
+    /// entries were applied.
     pub fn is_due(&mut self, progress: Progress) -> bool {
         let Progress { applied, snapshot, is_log_needed } = progress;
         let is_busy = applied - self.last_applied.unwrap_or(applied) >= BUSY_ENTRIES;
@@ -66,7 +66,8 @@ pub fn start(raft: &Arc<Adapter>, local: &Local, options: &Options) {
     let (raft, mut schedule) = (Arc::downgrade(raft), SnapshotSchedule::new(snapshot_count));
     tokio::spawn(async move {
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            // Large entries fill several segments within one interval, which a small disk has no space for.
+            let _ = tokio::time::timeout(CHECK_INTERVAL, wal.rotated()).await;
             let Some(raft) = raft.upgrade() else { return };
             let progress = Progress {
                 applied: applied.borrow().index,

@@ -231,6 +231,7 @@ fn shared_state(replayed: Replayed, catalog: Catalog, options: &Options) -> Shar
         }),
         not_empty: Condvar::new(),
         not_full: Notify::new(),
+        rotated: Notify::new(),
         failure: watch::Sender::new(None),
         disk: options.disk.clone(),
         has_failed_read: false.into(),

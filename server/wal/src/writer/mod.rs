@@ -389,6 +389,7 @@ impl Writer {
             highest_index: *highest_index,
         });
         drop(state);
+        self.shared.rotated.notify_one();
         self.synced.record_new_segment(self.active.wal_offset());
         self.write_summaries();
         self.put_sync_marker();
