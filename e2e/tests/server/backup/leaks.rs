@@ -21,7 +21,7 @@ const NO_UMASK: [&str; 2] = ["-c", r#"umask 0 && exec "$0" "$@""#];
 
 /// Returns the path and everything below it.
 fn tree(path: &Path) -> Vec<PathBuf> {
-    let below = path.read_dir().into_iter().flatten().flat_map(|entry| tree(&entry.unwrap().path()));
+    let below = path.read_dir().into_iter().flatten().flatten().flat_map(|entry| tree(&entry.path()));
     below.chain([path.to_owned()]).collect()
 }
 
@@ -96,6 +96,46 @@ async fn killed_download_leaves_no_file() {
         .unwrap();
         process.kill().unwrap();
         assert_eq!(tree(&dir), [dir.as_path()], "{arguments:?}");
+    }
+}
+
+#[tokio::test]
+async fn killed_native_restore_and_killed_repair_leave_no_data() {
+    let (mut cluster, fixture) = (start_member().await, Fixture::new());
+    let (mut client, value) = (cluster.client().await.unwrap(), Vec::from_iter(rand::random_iter().take(1 << 20)));
+    for key in 0..64 {
+        client.put(format!("key {key}"), value.clone(), None).await.unwrap();
+    }
+    let [snapshot, data_dir, out] = [fixture.path("saved.db"), cluster.members()[0].data_dir(), fixture.path("out")]
+        .map(|path| path.display().to_string());
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    ctl.run(&["snapshot", "save", &snapshot]).await.unwrap().success().unwrap();
+    cluster.member(0).kill().unwrap();
+    let out_bytes = || -> u64 {
+        let files = tree(out.as_ref()).into_iter().filter_map(|path| path.metadata().ok());
+        files.filter(|file| file.is_file()).map(|file| file.len()).sum()
+    };
+    for arguments in [
+        ["snapshot", "restore", &snapshot, "--native-format", "--data-dir", &out].as_slice(),
+        &["repair", "--data-dir", &data_dir, "--output-dir", &out],
+    ] {
+        // The command may finish before the signal arrives.
+        while !fixture.path("out/member.restoring").exists() {
+            let mut child = Command::new(Flavour::Quorate.etcdutl().unwrap()).args(arguments).spawn().unwrap();
+            while out_bytes() < 1 << 20 {
+                assert!(child.try_wait().unwrap().is_none_or(|status| status.success()), "{arguments:?}");
+            }
+            child.kill().and_then(|()| child.wait()).unwrap();
+            let _ = std::fs::remove_dir_all(fixture.path("out/member"));
+        }
+        wait::until("the removal of the data", WAIT_TIMEOUT, async || {
+            Ok(if out_bytes() < 100 { Check::Ready(()) } else { Check::Pending(format!("{:?}", tree(out.as_ref()))) })
+        })
+        .await
+        .unwrap();
+        Ctl::etcdutl(Flavour::Quorate).unwrap().run(arguments).await.unwrap().success().unwrap();
+        assert!(out_bytes() > 64 << 20, "{arguments:?}");
+        std::fs::remove_dir_all(&out).unwrap();
     }
 }
 

@@ -1,5 +1,6 @@
 //! The commands of etcdutl, one per module. They work on files while no server is running.
 
+mod cleaner;
 mod defrag;
 mod du;
 mod hash_kv;
@@ -103,7 +104,8 @@ pub struct Storage {
 pub fn run(args: Vec<OsString>, storage: Storage) -> ExitCode {
     // RocksDB leaves the modes of its files to the umask.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-    match parse_and_run(args, storage) {
+    let is_cleaner = args.get(1).is_some_and(|argument| argument == cleaner::ARGUMENT);
+    match if is_cleaner { cleaner::run() } else { parse_and_run(args, storage) } {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }

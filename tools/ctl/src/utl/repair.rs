@@ -14,6 +14,7 @@ use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_restore::repair::{Error, MemberCopy, Original};
 
+use super::cleaner::Cleaner;
 use super::progress::Progress;
 use super::{UtlContext, failed, source};
 
@@ -71,6 +72,7 @@ impl Repair {
             warn("failed to remove the files of a failed repair", fields);
         });
         let copy = copy.map_err(to_failure)?;
+        let _cleaner = Cleaner::start(Path::new(&self.output_dir))?;
         let mut progress = Progress::new("copying", original.size_bytes());
         copy.copy_files(&mut |bytes| progress.add(bytes as usize)).map_err(to_failure)?;
         drop(progress);

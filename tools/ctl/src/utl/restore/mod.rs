@@ -14,9 +14,10 @@ use quorate_client::output::Json;
 use quorate_format::bbolt::Reader;
 use quorate_format::{error_chain, snapshot_file};
 use quorate_restore::database::{Contents, RestoreStats};
-use quorate_restore::{Cluster, Error, Member, Staging, TargetDirs, store};
+use quorate_restore::{Cluster, Error, Format, Member, Staging, TargetDirs, store};
 
 use self::plan::RestorePlan;
+use super::cleaner::Cleaner;
 use super::progress::Progress;
 use super::{failed, source};
 
@@ -101,7 +102,14 @@ impl Restore {
 fn execute(plan: &RestorePlan) -> Result<(), Failure> {
     let file = source::open(&plan.snapshot)?;
     let dirs = TargetDirs::lock(&plan.data_dir, plan.dedicated_wal_dir()).map_err(|error| failed(describe(&error)))?;
-    let (staging, written) = copy_verified(plan, &dirs, file)?;
+    let staging = Staging::create(&dirs, plan.format, |path, error| {
+        let fields = vec![("path", Json::from(path.display().to_string())), ("error", error.to_string().into())];
+        warn("failed to remove the files of a failed restore", fields);
+    });
+    let staging = staging.map_err(|error| failed(describe(&error)))?;
+    // A database in etcd's format has no name until it is complete.
+    let _cleaner = matches!(plan.format, Format::Quorate(_)).then(|| Cleaner::start(&plan.data_dir)).transpose()?;
+    let written = copy_verified(plan, &staging, file)?;
     if let RestoreStats { latest, bumped: Some(bumped), .. } = written {
         let amount = bumped - latest;
         let fields = vec![
@@ -139,15 +147,11 @@ fn describe(error: &Error) -> String {
     }
 }
 
-/// Copies the snapshot's database while verifying its checksum in parallel. Removes the copy on a mismatch.
-fn copy_verified<'a>(
-    plan: &RestorePlan,
-    dirs: &'a TargetDirs,
-    file: File,
-) -> Result<(Staging<'a>, RestoreStats), Failure> {
+/// Copies the snapshot's database while verifying its checksum in parallel.
+fn copy_verified(plan: &RestorePlan, staging: &Staging<'_>, file: File) -> Result<RestoreStats, Failure> {
     let to_failure = |error: io::Error| failed(go::error_message(&error));
     if plan.skip_hash_check {
-        return copy(plan, dirs, file);
+        return copy(plan, staging, file);
     }
     let file_bytes = file.metadata().map_err(to_failure)?.len();
     if !snapshot_file::has_checksum(file_bytes) {
@@ -160,7 +164,7 @@ fn copy_verified<'a>(
         let verify = || snapshot_file::verify(&mut input, file_bytes);
         let verifying =
             thread::Builder::new().name("checksum".to_owned()).spawn_scoped(scope, verify).map_err(to_failure)?;
-        let copied = copy(plan, dirs, file);
+        let copied = copy(plan, staging, file);
         match verifying.join() {
             Ok(Ok(_)) => copied,
             // The copy may have failed too, but the checksum error is the root cause.
@@ -170,18 +174,12 @@ fn copy_verified<'a>(
     })
 }
 
-/// Writes the data under a temporary name. Dropping the result removes it.
-fn copy<'a>(plan: &RestorePlan, dirs: &'a TargetDirs, snapshot: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
+fn copy(plan: &RestorePlan, staging: &Staging<'_>, snapshot: File) -> Result<RestoreStats, Failure> {
     let reader = Reader::new(snapshot).map_err(|error| failed(error_chain(&error)))?;
-    let staging = Staging::create(dirs, plan.format, |path, error| {
-        let fields = vec![("path", Json::from(path.display().to_string())), ("error", error.to_string().into())];
-        warn("failed to remove the files of a failed restore", fields);
-    });
-    let staging = staging.map_err(|error| failed(describe(&error)))?;
     let mut progress = Progress::new("restoring", reader.size_bytes());
     let contents = Contents { bump_revision: plan.bump_revision, ..Contents::default() };
     let written = staging.write_data(&reader, &plan.cluster, contents, &mut |bytes| progress.add(bytes));
-    Ok((staging, written.map_err(|error| failed(describe(&error)))?))
+    written.map_err(|error| failed(describe(&error)))
 }
 
 #[cfg(test)]
@@ -404,7 +402,7 @@ mod tests {
         let is_native = |flags: &[&str], create: Option<store::StoreFactory>| {
             let cli = Cli::try_parse_from([&["restore", "file"], flags].concat()).unwrap();
             let plan = RestorePlan::new(cli.restore, create).map_err(|failure| failure.exit())?;
-            Ok(matches!(plan.format, quorate_restore::Format::Quorate(_)))
+            Ok(matches!(plan.format, Format::Quorate(_)))
         };
         let create: Option<store::StoreFactory> = Some(|_| Err(Error::Store("unused".into())));
         for flags in
