@@ -224,7 +224,8 @@ fn peers() -> Seeds {
     let entries =
         (10..).zip(payloads).map(|(index, payload)| peer::LogEntry { term: 2, index, payload: Some(payload) });
     let checksum = Some(peer::RowSum { index: 7, lineage: 1, sum: u64::MAX });
-    let heartbeat = Some(peer::Beat { refuses_growth: true, sum: checksum, differs: false, lacks_committed: true });
+    let heartbeat =
+        Some(peer::Beat { refuses_growth: true, sum: checksum, lacks_committed: true, ..Default::default() });
     let append = peer::AppendRequest {
         vote,
         prev: last,

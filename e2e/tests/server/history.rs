@@ -211,6 +211,43 @@ async fn overwrites_of_live_data_near_the_quota_fail_no_write_on_a_disk_of_twice
     assert!(log.contains("no space left on the disk"), "the disk was never full: {log}");
 }
 
+/// A member whose disk alone is full can't refuse the writes of the others. While most disks are full, puts may fail.
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn overwrites_of_live_data_near_the_quota_stop_none_of_three_members_on_disks_of_twice_the_quota() {
+    const KEYS: usize = 420;
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).flag(quota(512 << 20)).prepare().unwrap();
+    let mut volumes = Vec::new();
+    for at in 0..3 {
+        let dir = cluster.dir().join(format!("disk-{at}"));
+        std::fs::create_dir(&dir).unwrap();
+        let volume = Volume::tmpfs(&dir, 1024).await.unwrap();
+        cluster.member(at).flag(format!("--data-dir={}", volume.path().join("data").display()));
+        volumes.push(volume);
+    }
+    cluster.launch_all().await.unwrap();
+    let value = noise(1 << 20);
+    let write = async |writer: usize| {
+        let mut client = cluster.members()[writer % 3].client().await.unwrap();
+        let mut random = StdRng::seed_from_u64(writer as u64);
+        for key in (writer..KEYS).step_by(6).chain((0..300).map(|_| random.random_range(0..KEYS))) {
+            let put = wait::until("space for a put", WAIT_TIMEOUT, async || {
+                Ok(match client.put(format!("key {key}"), value.clone(), None).await {
+                    Err(error) if error.to_string().contains("space exceeded") => Check::Pending(error.to_string()),
+                    result => Check::Ready(result),
+                })
+            });
+            put.await.unwrap().unwrap();
+        }
+    };
+    join_all((0..6).map(write)).await;
+    for at in 0..3 {
+        let log = cluster.member(at).running().unwrap().log();
+        assert!(!log.contains("restarting the member"), "{log}");
+    }
+    cluster.check_hashes_match().await.unwrap();
+}
+
 async fn overwrite_on_disk(mut cluster: Cluster, size_mib: u32, other_mib: u64) {
     let volume = Volume::tmpfs(cluster.dir(), size_mib).await.unwrap();
     let mut other = std::fs::File::create(volume.path().join("other")).unwrap();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_consensus::{self as consensus, FatalReason, Remedy};
 use quorate_machine::{background, threads};
-use quorate_member::full_disk::{DiskFullGate, DiskMonitor, DiskStatus};
+use quorate_member::full_disk::{CompactionSpace, DiskFullGate, DiskMonitor, DiskStatus};
 use quorate_member::wakeups;
 use quorate_store::Store;
 
@@ -23,7 +23,7 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(3);
 /// Waits during startup until there is enough free space to reopen a store that ran out of it.
 pub async fn wait_for_space(mut disks: DiskMonitor) {
     let started = Instant::now();
-    while !disks.check(|| 0).is_ok_and(|usage| may_restart(usage, started)) {
+    while !disks.check(CompactionSpace::default).is_ok_and(|usage| may_restart(usage, started)) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::statvfs;
 
-/// Upper bound on what one RocksDB compaction writes before it deletes its input files. The space of deleted rows can
-/// only be reclaimed while this much is free. The store derives RocksDB's limits from it.
+/// What one RocksDB compaction writes before it deletes its input files, unless compactions lag. The space of deleted
+/// rows can only be reclaimed while this much is free. The store derives RocksDB's limits from it.
 pub const SST_COMPACTION_BYTES: u64 = 128 << 20;
 /// Maximum size of the store's unflushed memtables.
 const MEMTABLE_BYTES: u64 = 48 << 20;
@@ -144,6 +144,15 @@ pub fn is_cause_of(error: &(dyn Error + 'static)) -> bool {
 pub fn has_free_space(dir: &Path, bytes: u64) -> bool {
     DiskSpace::from_path(dir)
         .map_or(true, |space| !DiskSpace { free: space.free.saturating_sub(bytes), ..space }.is_full(false))
+}
+
+/// The disk space that RocksDB's compactions take for a while.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CompactionSpace {
+    /// Size of the files that are still being written or are obsolete.
+    pub temporary_bytes: u64,
+    /// Size of the files that the next compaction of level 0 may rewrite. No option of RocksDB limits it.
+    pub pending_bytes: u64,
 }
 
 /// Capacity and free space of a file system, in bytes.

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_machine::disk::RealDisk;
-pub use quorate_machine::full_disk::{DiskFullGate, DiskSpace, is_cause_of, is_out_of_space};
+use quorate_machine::full_disk::SST_COMPACTION_BYTES;
+pub use quorate_machine::full_disk::{CompactionSpace, DiskFullGate, DiskSpace, is_cause_of, is_out_of_space};
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::data_dir;
@@ -59,18 +60,16 @@ impl DiskMonitor {
         Self { root: root.to_owned(), data: data.to_owned(), wal: wal.to_owned(), reserve, is_full: false }
     }
 
-    /// Checks free space. Creates the reserve if it fits, and releases it if the disk is full. `find_temporary` returns
-    /// the size of the files that the store is about to delete.
-    pub fn check(&mut self, find_temporary: impl FnOnce() -> u64) -> io::Result<DiskStatus> {
-        let (mut data, mut temporary_bytes) = (DiskSpace::from_path(&self.data)?, 0);
-        // Temporary files matter only when free space is low.
+    /// Checks free space. Creates the reserve if it fits, and releases it if the disk is full.
+    pub fn check(&mut self, measure_store: impl FnOnce() -> CompactionSpace) -> io::Result<DiskStatus> {
+        let (mut data, mut compaction) = (DiskSpace::from_path(&self.data)?, CompactionSpace::default());
+        // Compactions matter only when free space is low.
         if data.free < 2 * data.min_free() {
-            temporary_bytes = find_temporary();
+            compaction = measure_store();
             // Measure again: the store may have deleted the temporary files meanwhile.
             data = DiskSpace::from_path(&self.data)?;
         }
-        let SpaceDecision { mut is_full, reserve } =
-            decide(data, temporary_bytes, self.has_reserve(data), self.is_full);
+        let SpaceDecision { mut is_full, reserve } = decide(data, compaction, self.has_reserve(data), self.is_full);
         match reserve {
             ReserveAction::Keep => {}
             // Another process may have used the space since it was measured.
@@ -92,7 +91,7 @@ impl DiskMonitor {
 
     /// Checks free space at startup, and releases the entire reserve if the store needs it to open.
     pub fn free_space_for_startup(&mut self) -> io::Result<()> {
-        self.check(|| 0)?;
+        self.check(CompactionSpace::default)?;
         let data = DiskSpace::from_path(&self.data)?;
         if data.free < data.reserved() / STARTUP_RESERVE_DIVISOR { self.shrink_reserve(data, 0) } else { Ok(()) }
     }
@@ -165,21 +164,22 @@ enum ReserveAction {
 /// Decides whether the disk counts as full, and whether to create or release the reserve file. Puts are accepted only
 /// with a full-size reserve, or they could use up the space that deletes and compactions need.
 ///
-/// RocksDB's temporary files count as free space, because the headroom for compactions already covers them.
-fn decide(data: DiskSpace, temporary_bytes: u64, has_reserve: bool, was_full: bool) -> SpaceDecision {
+/// RocksDB's temporary files count as free space, because the headroom for compactions already covers them. A
+/// pending compaction that exceeds this headroom needs more.
+fn decide(data: DiskSpace, compaction: CompactionSpace, has_reserve: bool, was_full: bool) -> SpaceDecision {
     if data.free < data.reserved() {
         return SpaceDecision { is_full: true, reserve: ReserveAction::Free };
     }
     let is_missing = data.fits_reserve() && !has_reserve;
     let missing_bytes = if is_missing { data.reserved() } else { 0 };
-    let is_full = DiskSpace { free: data.free + temporary_bytes - missing_bytes, ..data }.is_full(was_full);
+    let excess_bytes = compaction.pending_bytes.saturating_sub(SST_COMPACTION_BYTES);
+    let free = (data.free + compaction.temporary_bytes).saturating_sub(missing_bytes + excess_bytes);
+    let is_full = DiskSpace { free, ..data }.is_full(was_full);
     SpaceDecision { is_full, reserve: if is_missing && !is_full { ReserveAction::Create } else { ReserveAction::Keep } }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::full_disk::SST_COMPACTION_BYTES;
-
     use super::*;
 
     #[test]
@@ -187,10 +187,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let reserve = dir.path().join("reserve");
         let mut disks = DiskMonitor::new(dir.path(), dir.path(), &dir.path().join("wal"), reserve.clone());
-        assert!(!disks.check(|| 0).unwrap().is_full, "tests need some free space");
+        assert!(!disks.check(CompactionSpace::default).unwrap().is_full, "tests need some free space");
         assert!(reserve.exists());
         std::fs::write(&reserve, "").unwrap();
-        assert!(!disks.check(|| 0).unwrap().is_full);
+        assert!(!disks.check(CompactionSpace::default).unwrap().is_full);
         assert!(reserve.metadata().unwrap().len() > 0, "an unfinished reserve is completed");
     }
 
@@ -218,8 +218,8 @@ mod tests {
 
         /// Runs a free space check, and returns whether puts are accepted.
         fn check(&mut self) -> bool {
-            let SpaceDecision { is_full, reserve } =
-                decide(self.space, self.temporary_bytes, self.has_reserve, self.is_full);
+            let compaction = CompactionSpace { temporary_bytes: self.temporary_bytes, pending_bytes: 0 };
+            let SpaceDecision { is_full, reserve } = decide(self.space, compaction, self.has_reserve, self.is_full);
             let reserved = self.space.reserved();
             match reserve {
                 ReserveAction::Create => self.space.free -= reserved,
@@ -271,8 +271,15 @@ mod tests {
     }
 
     #[test]
+    fn disk_is_full_earlier_while_compactions_lag() {
+        let space = DiskSpace { size: 1024 * MIB, free: 250 * MIB };
+        let compaction = |mib| CompactionSpace { temporary_bytes: 0, pending_bytes: mib * MIB };
+        assert_eq!([128, 200].map(|mib| decide(space, compaction(mib), true, false).is_full), [false, true]);
+    }
+
+    #[test]
     fn disk_too_small_for_reserve_still_accepts_writes() {
-        let decision = decide(DiskSpace { size: 100 * MIB, free: 30 * MIB }, 0, false, false);
+        let decision = decide(DiskSpace { size: 100 * MIB, free: 30 * MIB }, CompactionSpace::default(), false, false);
         assert_eq!(decision, SpaceDecision { is_full: false, reserve: ReserveAction::Keep });
     }
 

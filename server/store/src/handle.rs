@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_machine::disk::Disk;
+use quorate_machine::full_disk::CompactionSpace;
 use quorate_machine::pacing::Pacer;
 use quorate_policy::Rule;
 use quorate_proto::membershippb::Attributes;
@@ -360,10 +361,9 @@ impl Store {
         backend.has_background_errors()
     }
 
-    /// Returns the disk space held by files that are still being written or are obsolete.
-    pub fn temporary_bytes(&self) -> u64 {
+    pub fn compaction_space(&self) -> CompactionSpace {
         let backend = self.shared.read().backend.clone();
-        backend.temporary_bytes()
+        backend.compaction_space()
     }
 
     /// Returns the users and roles as of the last applied entry.

@@ -356,7 +356,8 @@ impl Member {
             }
             None => self.0.store.size().total.unsigned_abs(),
         };
-        let disks_are_full = cost_bytes > 0 && quota::disks_stay_full(|| self.0.raft.refuses_growth_for()).await;
+        let (full_for, is_filling) = (|| self.0.raft.refuses_growth_for(), || self.0.raft.delays_growth());
+        let disks_are_full = cost_bytes > 0 && quota::disks_stay_full(full_for, is_filling).await;
         let quota_bytes = match quota::check(cost_bytes, disks_are_full, size, self.0.limits.quota_bytes) {
             None => return Ok(()),
             Some(NoSpace::DisksFull) => return Err(status::no_space()),

@@ -427,6 +427,11 @@ impl Handle {
         self.0.local.heartbeats.refuses_growth_for()
     }
 
+    /// Returns whether writes that grow the data should wait, because a voter's disk has just become full.
+    pub fn delays_growth(&self) -> bool {
+        self.0.local.heartbeats.delays_growth()
+    }
+
     /// Returns a counter of store checksum mismatches found on this member or its followers.
     pub fn checksum_mismatches(&self) -> watch::Receiver<u64> {
         self.0.local.heartbeats.checksum_mismatches()

@@ -12,6 +12,9 @@ use crate::status::Status;
 
 /// How long the leader keeps comparing checksums at the same index, so that followers have time to apply it.
 const CHECKSUM_ROUND: Duration = Duration::from_millis(250);
+/// How long writes wait for a voter whose disk has become full. It can't refuse the others' writes, and they would use
+/// up the space that its RocksDB compactions need.
+const GROWTH_DELAY: Duration = Duration::from_secs(2);
 
 pub struct HeartbeatState {
     own_id: u64,
@@ -25,16 +28,17 @@ pub struct HeartbeatState {
     checksum_mismatches: watch::Sender<u64>,
 }
 
-/// The members' latest heartbeat reports, and the decisions based on them. Pure logic without clock or store.
+/// The members' latest heartbeat reports, and the decisions based on them.
 #[derive(Default)]
 pub struct HeartbeatReports {
     own_id: u64,
     leader: u64,
     voters: Vec<u64>,
-    /// Members that last reported a full disk, including this one.
-    full: HashSet<u64>,
+    /// Members that last reported a full disk, including this one, and when they first did.
+    full: BTreeMap<u64, Instant>,
     /// Whether the leader reported that most disks are full, so that writes that grow the store are rejected.
     leader_refuses_growth: bool,
+    leader_delays_growth: bool,
     /// The leader's store checksum that followers currently compare theirs with, and the time it was taken.
     checksum_round: Option<(Instant, Checksum)>,
     /// Members whose store checksum differs from the leader's.
@@ -61,7 +65,7 @@ impl HeartbeatReports {
 
     fn set_disk_full(&mut self, member: u64, is_full: bool) {
         if is_full {
-            self.full.insert(member);
+            self.full.entry(member).or_insert_with(Instant::now);
         } else {
             self.full.remove(&member);
         }
@@ -75,7 +79,7 @@ impl HeartbeatReports {
         }
         self.voters = status.members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
         self.applied.retain(|id, _| self.voters.contains(id));
-        self.full.retain(|id| *id == self.own_id || status.members.iter().any(|member| member.id == *id));
+        self.full.retain(|id, _| *id == self.own_id || status.members.iter().any(|member| member.id == *id));
     }
 
     /// Returns whether writes that grow the store are rejected, because no quorum of voters has free disk space.
@@ -83,8 +87,13 @@ impl HeartbeatReports {
         if self.leader == self.own_id { self.are_most_disks_full() } else { self.leader_refuses_growth }
     }
 
+    fn delays_growth(&self) -> bool {
+        let is_filling = |(id, since): (&u64, &Instant)| self.voters.contains(id) && since.elapsed() < GROWTH_DELAY;
+        self.leader != self.own_id && self.leader_delays_growth || self.full.iter().any(is_filling)
+    }
+
     fn are_most_disks_full(&self) -> bool {
-        let full = self.voters.iter().filter(|voter| self.full.contains(voter)).count();
+        let full = self.voters.iter().filter(|voter| self.full.contains_key(voter)).count();
         full > 0 && (self.voters.len() - full) * 2 <= self.voters.len()
     }
 
@@ -139,7 +148,7 @@ impl HeartbeatState {
     }
 
     pub fn is_full(&self, member: u64) -> bool {
-        self.reports.lock().full.contains(&member)
+        self.reports.lock().full.contains_key(&member)
     }
 
     /// Returns whether a follower's store checksum differs from this leader's.
@@ -163,6 +172,10 @@ impl HeartbeatState {
         since.map(|since| since.elapsed())
     }
 
+    pub fn delays_growth(&self) -> bool {
+        self.reports.lock().delays_growth()
+    }
+
     /// Builds the leader's heartbeat payload for the follower `target`.
     pub fn request_for(&self, target: u64) -> peer::Beat {
         let mut reports = self.reports.lock();
@@ -175,6 +188,7 @@ impl HeartbeatState {
         }
         peer::Beat {
             refuses_growth: reports.refuses_growth(),
+            delays_growth: reports.delays_growth(),
             sum: reports.checksum_round.map(|(_, sum)| to_wire(sum)),
             differs: reports.mismatched.contains(&target),
             lacks_committed: reports.ahead.contains(&target),
@@ -186,11 +200,12 @@ impl HeartbeatState {
         let own = request.sum.as_ref().and_then(|sum| self.store.compare_checksum(from_wire(sum)));
         let mut reports = self.reports.lock();
         reports.leader_refuses_growth = request.refuses_growth;
+        reports.leader_delays_growth = request.delays_growth;
         if reports.record_mismatch(self.own_id, request.differs) {
             self.count_mismatch();
         }
         peer::BeatAnswer {
-            disk_is_full: reports.full.contains(&self.own_id),
+            disk_is_full: reports.full.contains_key(&self.own_id),
             sum: own.map(to_wire),
             applied: self.store.applied().index,
         }
@@ -267,6 +282,22 @@ mod tests {
     /// Sends one heartbeat and processes its response.
     fn exchange_heartbeat(leader: &HeartbeatState, follower: &HeartbeatState) {
         leader.on_response(follower.own_id, &follower.on_request(&leader.request_for(follower.own_id)));
+    }
+
+    #[test]
+    fn all_members_delay_store_growth_for_a_while_when_one_voter_runs_out_of_space() {
+        let ((leader, _), (second, _), (third, _), (learner, _)) =
+            (member(LEADER, 3), member(2, 3), member(3, 3), member(4, 3));
+        let delays = || {
+            [&learner, &third, &second].into_iter().for_each(|follower| exchange_heartbeat(&leader, follower));
+            [&leader, &second].map(HeartbeatState::delays_growth)
+        };
+        learner.set_disk_full(true);
+        assert_eq!(delays(), [false; 2]);
+        third.set_disk_full(true);
+        assert_eq!(delays(), [true; 2]);
+        leader.reports.lock().full.values_mut().for_each(|since| *since -= GROWTH_DELAY);
+        assert_eq!(delays(), [false; 2]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 pub use memory::MemoryBackend;
 use quorate_machine::disk::Disk;
-use quorate_machine::full_disk::DiskSpace;
+use quorate_machine::full_disk::{CompactionSpace, DiskSpace};
 pub use rewind::rewind;
 pub(crate) use rocks::write_sst_file;
 pub use rocks::{RocksBackend, RocksEngine};
@@ -236,9 +236,8 @@ pub trait Backend: View {
         false
     }
 
-    /// Returns the size of the files that are still being written or are obsolete.
-    fn temporary_bytes(&self) -> u64 {
-        0
+    fn compaction_space(&self) -> CompactionSpace {
+        CompactionSpace::default()
     }
 
     /// Creates a durable checkpoint in `dir`, which must not exist. Returns an ID of this database. If two checkpoints

@@ -33,6 +33,9 @@ const MAX_MANIFEST_BYTES: usize = 2 << 20;
 const SMALL_WRITE_BUFFER_BYTES: usize = 16 << 20;
 /// Erases the cached blocks of deleted SST files. They would otherwise fill the cache, however small the store is.
 const UNCACHE: &str = "uncache_aggressiveness=10000";
+/// A compaction would otherwise allocate 70 MiB for its last file, however little it writes there. A nearly full disk
+/// lacks that space.
+const NO_PREALLOCATION: &str = "allow_fallocate=false";
 
 pub(super) fn block_cache(options: &Options) -> Cache {
     Cache::new_hyper_clock_cache(options.cache_bytes, AUTO_ENTRY_CHARGE)
@@ -42,7 +45,7 @@ pub(super) fn settings(
     options: &Options,
     cache: &Cache,
 ) -> Result<(rocksdb::Options, Vec<ColumnFamilyDescriptor>), rocksdb::Error> {
-    let mut database = quorate_rocksdb::options()?;
+    let mut database = quorate_rocksdb::options()?.get_options_from_string(NO_PREALLOCATION)?;
     database.create_if_missing(true);
     database.create_missing_column_families(true);
     database.set_atomic_flush(true);

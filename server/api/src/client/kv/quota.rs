@@ -24,16 +24,18 @@ pub enum NoSpace {
 }
 
 /// Returns whether most disks are still full once the members have had time to reclaim space. They purge their WAL when
-/// their disk fills up, which usually frees enough.
-pub async fn disks_stay_full(full_for: impl Fn() -> Option<Duration>) -> bool {
-    while let Some(time) = full_for() {
-        if time >= RECLAIM_TIME {
-            return true;
+/// their disk fills up, which usually frees enough. A single member gets that time too, while `is_filling`.
+pub async fn disks_stay_full(full_for: impl Fn() -> Option<Duration>, is_filling: impl Fn() -> bool) -> bool {
+    let mut waited = Duration::ZERO;
+    loop {
+        match full_for() {
+            Some(time) if time >= RECLAIM_TIME => return true,
+            None if waited >= RECLAIM_TIME || !is_filling() => return false,
+            _ => waited += RECLAIM_POLL_INTERVAL,
         }
         // The box keeps this rare case out of every write's future.
         Box::pin(tokio::time::sleep(RECLAIM_POLL_INTERVAL)).await;
     }
-    false
 }
 
 /// Returns why a request that adds `cost_bytes` doesn't fit, or `None` if it does. A zero-cost request always fits, so
@@ -121,12 +123,15 @@ mod tests {
         let write = async |full_before, full_until| {
             let started = tokio::time::Instant::now();
             let full_for = || Some(full_before + started.elapsed()).filter(|time| *time < full_until);
-            (disks_stay_full(full_for).await, started.elapsed())
+            (disks_stay_full(full_for, || false).await, started.elapsed())
         };
         let (zero, brief, long) = (Duration::ZERO, Duration::from_secs(1), Duration::MAX);
         assert_eq!(write(zero, zero).await, (false, zero));
         assert_eq!(write(zero, brief).await, (false, brief));
         assert_eq!(write(zero, long).await, (true, RECLAIM_TIME));
         assert_eq!(write(RECLAIM_TIME, long).await, (true, zero));
+
+        let started = tokio::time::Instant::now();
+        assert_eq!((disks_stay_full(|| None, || true).await, started.elapsed()), (false, RECLAIM_TIME));
     }
 }

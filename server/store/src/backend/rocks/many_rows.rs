@@ -10,6 +10,11 @@ use crate::backend::{Error, Family, RowKey, SizeCheck};
 
 /// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
 const MAX_STEPS_BEFORE_SEEK: u32 = 16;
+/// The same after a row that has needed a seek, because the next one is probably as far away. The keys don't show that:
+/// a revision can have any number of rows.
+const FEW_STEPS_BEFORE_SEEK: u32 = 2;
+/// Once in this many rows, the iterator takes all steps anyway, in case the rows are closer now.
+const ROWS_PER_FULL_ATTEMPT: usize = 16;
 /// Maximum number of deletion markers that one call of `next` passes. A compaction can leave millions in a row.
 const MAX_SKIPPED_MARKERS: u64 = 32;
 /// Number of rows in one multi-get. RocksDB splits larger ones into batches of this size.
@@ -104,13 +109,16 @@ impl RocksBackend {
             status => self.check_corruption(status),
         };
         let mut stored = self.db.raw_iterator_cf_opt(family, options);
-        for (at, key) in wanted {
-            let mut steps = 0;
-            while steps < MAX_STEPS_BEFORE_SEEK && stored.key().is_some_and(|stored| stored < key) {
+        let mut was_far = false;
+        for (count, (at, key)) in wanted.enumerate() {
+            let is_likely_far = was_far && count % ROWS_PER_FULL_ATTEMPT != 1;
+            let mut steps = if is_likely_far { FEW_STEPS_BEFORE_SEEK } else { MAX_STEPS_BEFORE_SEEK };
+            while steps > 0 && stored.key().is_some_and(|stored| stored < key) {
                 stored.next();
-                steps += 1;
+                steps -= 1;
             }
-            if stored.key().is_none_or(|stored| stored < key) {
+            was_far = stored.key().is_none_or(|stored| stored < key);
+            if was_far {
                 // Check for an error before the seek, which would clear it.
                 check(stored.status())?;
                 stored.seek(key);

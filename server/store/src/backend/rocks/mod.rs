@@ -7,7 +7,6 @@
 mod many_rows;
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,9 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use many_rows::is_scattered;
 use quorate_machine::disk::{Disk, RealDisk};
-use quorate_machine::full_disk::{DiskFullGate, DiskSpace};
+use quorate_machine::full_disk::{CompactionSpace, DiskFullGate, DiskSpace};
 use quorate_machine::threads::debug_assert_may_block;
 use rocksdb::checkpoint::Checkpoint;
+use rocksdb::properties::BASE_LEVEL;
 use rocksdb::properties::PropName;
 use rocksdb::{
     BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, DBCompressionType, FlushOptions,
@@ -32,8 +32,6 @@ use crate::state::meta;
 
 /// Maximum number of point lookups in [`Backend::cached_rows`]. More rows are left to a multi-get.
 const MAX_CACHED_LOOKUPS: usize = 128;
-/// Unit of `st_blocks`.
-const DISK_BLOCK_BYTES: u64 = 512;
 /// Space that a flush needs in addition to its rows: the metadata blocks of each SST file, and the `MANIFEST` update.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 /// Number of bytes that a scan reads ahead.
@@ -466,13 +464,20 @@ impl Backend for RocksBackend {
         matches!(self.db.property_int_value(rocksdb::properties::BACKGROUND_ERRORS), Ok(Some(1..)))
     }
 
-    fn temporary_bytes(&self) -> u64 {
-        let needed = self.total_property(rocksdb::properties::LIVE_SST_FILES_SIZE);
+    fn compaction_space(&self) -> CompactionSpace {
+        let live = self.db.live_files().unwrap_or_default();
         let files = fs::read_dir(&self.discard.dir).into_iter().flatten().flatten();
         let sst_files = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
-        // Count allocated blocks rather than file lengths, because RocksDB preallocates.
-        let blocks: u64 = sst_files.filter_map(|table| table.metadata().ok()).map(|table| table.blocks()).sum();
-        (blocks * DISK_BLOCK_BYTES).saturating_sub(needed)
+        let stored: u64 = sst_files.filter_map(|table| table.metadata().ok()).map(|table| table.len()).sum();
+        // Deletion markers make a file of level 0 overlap the whole base level, into which it is merged.
+        let base_level = || self.db.property_int_value_cf(self.family(Family::Key).ok()?, BASE_LEVEL).ok()?;
+        let levels = 0..=base_level().unwrap_or_default() as i32;
+        let is_pending =
+            |file: &&LiveFile| file.column_family_name == Family::Key.name() && levels.contains(&file.level);
+        CompactionSpace {
+            temporary_bytes: stored.saturating_sub(live.iter().map(|file| file.size as u64).sum()),
+            pending_bytes: live.iter().filter(is_pending).map(|file| file.size as u64).sum(),
+        }
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<u64, Error> {
@@ -544,9 +549,9 @@ mod tests {
         let row = (Family::Meta, Bytes::from_static(b"name"), Some(Bytes::from(vec![1; 1 << 20])));
         rocks.write(Batch { others: vec![row], ..Batch::default() }).unwrap();
         rocks.flush().unwrap();
-        let before = rocks.temporary_bytes();
+        let before = rocks.compaction_space().temporary_bytes;
         fs::write(dir.path().join("rows/999999.sst"), vec![1; 1 << 20]).unwrap();
-        let after = rocks.temporary_bytes();
+        let after = rocks.compaction_space().temporary_bytes;
         assert!(before < 1 << 19 && after >= 1 << 20, "{before} {after}");
     }
 
@@ -584,6 +589,20 @@ mod tests {
         let found = rocks.rows(&[kept[0], key(3, 5), kept[1]]).unwrap();
         assert_eq!(Vec::from_iter(found.iter().map(Option::is_some)), [true, false, true]);
         assert!((1..200).contains(&counters.metric(PerfMetric::InternalDeleteSkippedCount)));
+    }
+
+    #[test]
+    fn read_of_one_row_in_each_large_revision_skips_the_other_rows() {
+        use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+        let (_dir, rocks) = open();
+        let key = |main, sub| RowKey::put(crate::kv::revision::Revision::new(main, sub));
+        let rows = (2..102).flat_map(|main| (0..100).map(move |sub| (key(main, sub), "row".into()))).collect();
+        rocks.write(Batch { rows, ..Batch::default() }).unwrap();
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut counters = PerfContext::default();
+        counters.reset();
+        assert!(rocks.rows(&Vec::from_iter((2..102).map(|main| key(main, 0)))).unwrap().iter().all(Option::is_some));
+        assert!((1..400).contains(&counters.metric(PerfMetric::NextOnMemtableCount)));
     }
 
     #[test]
