@@ -38,6 +38,8 @@ pub struct WatchShape {
     backlog: usize,
     writes: usize,
     writers: usize,
+    /// Whether the watchers also get the puts that have created the keys.
+    starts_at_revision_1: bool,
     deletion_share: f64,
     streams: usize,
     watchers_per_stream: usize,
@@ -71,6 +73,7 @@ impl WatchShape {
         backlog: 0,
         writes: 0,
         writers: 1,
+        starts_at_revision_1: false,
         deletion_share: 0.0,
         streams: 1,
         watchers_per_stream: 1,
@@ -82,16 +85,21 @@ impl WatchShape {
     };
 
     /// Returns the shapes of the benchmark `watches`.
-    pub fn named(scale: f64) -> [(&'static str, Self); 4] {
+    pub fn named(scale: f64) -> [(&'static str, Self); 5] {
         let (one, scaled) = (Self::ONE_WATCHER, |writes: usize| (writes as f64 * scale) as usize);
         let pods = Self { value_bytes: 20_000, keys_per_prefix: scaled(10_000), prev_kv: true, ..one };
         let resumed = Self { backlog: scaled(40_000), prefixes: 200, keys_per_prefix: 20, ..one };
         let per_key = Self { keys_per_prefix: 250, range: Range::Key, ..resumed };
+        let created = Self { value_bytes: 200, prefixes: 100, keys_per_prefix: scaled(2000), ..one };
         let fan_out = Self { value_bytes: 256, streams: 100, watchers_per_stream: 10, ..one };
         [
             ("a `prev_kv` watcher beside 100 writers of 20 KB", Self { writers: 100, writes: scaled(20_000), ..pods }),
             ("1,000 streams resume 40,000 revisions back", Self { streams: 1000, ..resumed }),
             ("one stream with 50,000 watchers resumes", Self { watchers_per_stream: 50_000, ..per_key }),
+            (
+                "100 streams read 200,000 keys from revision 1",
+                Self { streams: 100, starts_at_revision_1: true, ..created },
+            ),
             ("a million events, for 1,000 watchers", Self { writes: scaled(1000), ..fan_out }),
         ]
     }
@@ -117,6 +125,10 @@ impl WatchShape {
             is_json,
             ..Self::ONE_WATCHER
         };
+        if shape.filter == Some(FilterType::Noput) {
+            // Without any event, the measurement would end before the server has read the history.
+            shape.deletion_share = shape.deletion_share.max(0.1);
+        }
         while shape.affordable_writes() < 20.0 {
             match shape.watchers_per_stream {
                 1 => shape.streams /= 2,
@@ -127,6 +139,7 @@ impl WatchShape {
         shape.backlog = [0, all / 2, all][random.random_range(0..3)];
         // Each writer waits for an fsync.
         shape.writes = (all - shape.backlog).min(1000 * writers.isqrt());
+        shape.starts_at_revision_1 = random.random_bool(0.3) && shape.keys() <= all;
         shape
     }
 
@@ -183,8 +196,10 @@ impl WatchShape {
     /// Returns the number of events that each stream must get.
     fn expected_events(&self, plan: &[Write]) -> Vec<usize> {
         let mut by_range = vec![0; self.ranges()];
-        for Write { key, is_deletion } in plan {
-            let dropped_by = if *is_deletion { FilterType::Nodelete } else { FilterType::Noput };
+        let creations =
+            (0..self.keys()).filter(|_| self.starts_at_revision_1).map(|key| Write { key, is_deletion: false });
+        for Write { key, is_deletion } in creations.chain(plan.iter().copied()) {
+            let dropped_by = if is_deletion { FilterType::Nodelete } else { FilterType::Noput };
             by_range[key % self.ranges()] += usize::from(self.filter != Some(dropped_by));
         }
         let events = |stream| self.watchers(stream).map(|watcher| by_range[watcher % self.ranges()]).sum();
@@ -196,7 +211,7 @@ impl WatchShape {
         let clients = fill::connections(&endpoint).await?;
         fill::put_sized(&clients[0], self.keys(), value.len(), |key| TxnOp::put(self.key(key), &value[..], None))
             .await?;
-        let start = cluster.common_revision().await? + 1;
+        let start = if self.starts_at_revision_1 { 1 } else { cluster.common_revision().await? + 1 };
         let (backlog, writes) = plan.split_at(self.backlog);
         self.write(&clients, backlog, BACKLOG_WRITERS, &value).await?;
         until_idle(cluster).await?;
@@ -270,6 +285,7 @@ impl fmt::Display for WatchShape {
             [self.value_bytes, self.keys(), self.ranges(), self.backlog, self.writes, self.watchers_per_stream]
                 .map(|number| thousands(number as u64));
         let options = options([
+            (self.starts_at_revision_1, "from revision 1"),
             (self.prev_kv, "`prev_kv`"),
             (self.filter == Some(FilterType::Noput), "no puts"),
             (self.filter == Some(FilterType::Nodelete), "no deletions"),

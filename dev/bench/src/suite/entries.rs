@@ -26,7 +26,7 @@ pub enum Size {
 }
 
 /// The entries in the order in which they run. Those of the summary come first.
-pub const ENTRIES: [Entry; 27] = [
+pub const ENTRIES: [Entry; 30] = [
     part("low-rate", "one-by-one", 3, "--only goals", "--only goals --rounds 2 --millis 100"),
     entry("side-by-side", 2, "--rounds 3 --scale 0.3", "--rounds 1 --scale 0.01"),
     entry("failover", 3, "--kills 9", "--kills 1"),
@@ -35,6 +35,9 @@ pub const ENTRIES: [Entry; 27] = [
     part("low-rate", "rates", 3, "--only rates --rounds 3 --millis 1500", "--only rates --rounds 1 --millis 100"),
     part("low-rate", "commands", 1, "--only commands", "--only commands --rounds 1"),
     entry("fan-out", 1, "--rounds 3 --scale 0.3", "--rounds 1 --scale 0.02"),
+    entry("watches", 5, "", "--rounds 1 --scale 0.02"),
+    entry("consistent-lists", 4, "", "--seconds 1"),
+    entry("search", 15, "", "--seeds 1"),
     entry("leases", 3, "--leases 50000", "--leases 1000 --rounds 1"),
     entry("growth", 6, "", "--keys 10000 --rounds 1"),
     entry("large-store", 5, "", "--keys 2000 --rounds 1"),

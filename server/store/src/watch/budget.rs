@@ -4,13 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Size of a permit. A semaphore grants at most `u32::MAX` permits at once.
 const PERMIT_BYTES: usize = 1 << 10;
 /// A queue that hasn't moved for this long is reported as stalled.
 const STALL: Duration = Duration::from_secs(10);
+/// The same for spare memory. Clients that read return theirs several times in this time.
+const SPARE_STALL: Duration = Duration::from_secs(1);
 /// A slow client keeps its reservation. So a stream leaves the queue after this many reports in a row.
 const MAX_STALLS: usize = 3;
 
@@ -23,6 +27,7 @@ pub struct Budget {
     /// Signals each end of a successful wait.
     granted: watch::Sender<()>,
     stalled: watch::Sender<()>,
+    lacks_spare_since: Mutex<Option<Instant>>,
 }
 
 impl Budget {
@@ -34,6 +39,7 @@ impl Budget {
             permits: permits.into(),
             granted: watch::Sender::new(()),
             stalled: watch::Sender::new(()),
+            lacks_spare_since: Mutex::default(),
         }
     }
 
@@ -68,6 +74,16 @@ impl Budget {
     /// Reserves memory that the caller can do without. Half of the budget stays for those that can't.
     pub fn try_reserve_spare(&self, bytes: usize) -> Option<Reservation> {
         (self.reserved_bytes() + bytes <= self.total_bytes() / 2).then(|| self.try_reserve(bytes))?
+    }
+
+    /// Records whether a stream got all the spare memory that it wanted. If none does for a while, clients that have
+    /// stopped reading may hold it, so that is reported as a stall.
+    pub fn record_spare(&self, is_granted: bool) {
+        let mut since = self.lacks_spare_since.lock();
+        *since = (!is_granted).then(|| since.unwrap_or_else(Instant::now));
+        if since.take_if(|since| since.elapsed() >= SPARE_STALL).is_some() {
+            self.stalled.send_replace(());
+        }
     }
 
     /// Waits until `bytes` are free. Callers are served in order. Returns `None` if the queue stays stalled.

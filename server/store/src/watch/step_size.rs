@@ -37,14 +37,20 @@ impl StepSize {
             Some(elapsed) if elapsed < SLOW => self.factor,
             _ => self.factor.div_ceil(2),
         };
-        let base_bytes = hub.options().batch_bytes;
+        let (budget, base_bytes) = (hub.budget(), hub.options().batch_bytes);
+        // The `prev_kv` values may take as much again.
+        let unit_bytes = 2 * copies * base_bytes;
+        // A small budget never has enough for the largest steps, so their refusal is no sign of a stall.
+        let wanted = self.factor.min(budget.total_bytes() / 4 / unit_bytes);
         while self.factor > 1 {
-            // The `prev_kv` values may take as much again.
-            self.reservation = hub.budget().try_reserve_spare(2 * copies * self.factor * base_bytes);
+            self.reservation = budget.try_reserve_spare(self.factor * unit_bytes);
             if self.reservation.is_some() {
                 break;
             }
             self.factor /= 2;
+        }
+        if wanted > 1 {
+            budget.record_spare(self.factor >= wanted);
         }
         self.factor * base_bytes
     }
@@ -85,5 +91,17 @@ mod tests {
         let [mut first, mut second] = [StepSize::new(), StepSize::new()];
         assert_eq!(steps(&mut first, &hub, true, Duration::ZERO).await, [256, 1024, 1024, 1024]);
         assert_eq!(steps(&mut second, &hub, true, Duration::ZERO).await, [64; 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stream_that_keeps_the_spare_memory_from_others_is_reported_as_a_stall() {
+        let hub = Hub::new(Options { budget_bytes: 4 << 20, ..Options::default() }, 1);
+        let ([mut first, mut second], stalls) = ([StepSize::new(), StepSize::new()], hub.budget().stalls());
+        for (size, is_stall) in [(&mut first, false), (&mut second, true)] {
+            for _ in 0..10 {
+                steps(size, &hub, true, QUICK / 2).await;
+            }
+            assert_eq!(stalls.has_changed().unwrap(), is_stall);
+        }
     }
 }

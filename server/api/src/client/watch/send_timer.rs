@@ -29,7 +29,7 @@ impl SendTimer {
     }
 
     /// Starts the timer when a response is handed to the connection.
-    pub(super) fn start(&mut self, response: &pb::WatchResponse) {
+    pub(super) fn start(&mut self, response: &pb::WatchResponse, now: Instant) {
         let Some(metrics) = &self.metrics else { return };
         metrics.mvcc.events.inc_by(response.events.len() as u64);
         let kind = match response.events.len() {
@@ -37,14 +37,14 @@ impl SendTimer {
             0 => ResponseKind::Progress,
             events => ResponseKind::Events(events),
         };
-        self.sending = Some(Sending { started: Instant::now(), kind });
+        self.sending = Some(Sending { started: now, kind });
     }
 
     /// Stops the timer. Called when the connection polls for the next response, which means that it has accepted the
     /// previous one.
-    pub(super) fn stop(&mut self) {
+    pub(super) fn stop(&mut self, now: Instant) {
         let (Some(metrics), Some(sending)) = (&self.metrics, self.sending.take()) else { return };
-        let seconds = sending.started.elapsed().as_secs_f64();
+        let seconds = now.duration_since(sending.started).as_secs_f64();
         let histograms = &metrics.watch_send_loop;
         match sending.kind {
             ResponseKind::Events(count) => {

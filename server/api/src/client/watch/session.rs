@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
 
 use bytes::Bytes;
-use futures::{FutureExt, stream};
+use futures::future::BoxFuture;
+use futures::{FutureExt, Stream};
 use prost::Message;
 use quorate_machine::threads;
 use quorate_proto::go_status;
@@ -43,7 +46,6 @@ pub(super) struct Session {
     responses: VecDeque<pb::WatchResponse>,
     progress: Progress,
     end: Pin<Box<dyn Future<Output = Status> + Send>>,
-    ended: bool,
     /// Whether the last response was a fragment that continues.
     is_within_revision: bool,
     /// Whether other tasks run before the stream goes on. Its work can be large even if its responses are small.
@@ -70,7 +72,6 @@ impl Session {
             responses: VecDeque::new(),
             progress: Progress::default(),
             end,
-            ended: false,
             is_within_revision: false,
             should_yield: false,
             send_timer,
@@ -79,35 +80,24 @@ impl Session {
 
     /// The connection polls the session directly, without a queue, so a slow client exerts backpressure.
     pub(super) fn into_stream(self) -> ResponseStream {
-        Box::pin(stream::unfold(Open(Some(Box::new(self))), |mut open| async move {
-            open.0.as_mut()?.next().await.map(|response| (response, open))
-        }))
+        Box::pin(Responses::Idle(Open(Some(Box::new(self)))))
     }
 
-    /// Returns the next message, or the status that ends the stream.
-    async fn next(&mut self) -> Option<Result<pb::WatchResponse, Status>> {
-        if self.ended {
-            return None;
+    /// Hands the next queued response to the connection.
+    fn pop(&mut self, now: Instant) -> Option<pb::WatchResponse> {
+        let response = self.responses.pop_front()?;
+        self.cursor.hub().counters().add_pending_events(-(response.events.len() as i64));
+        self.is_within_revision = response.fragment;
+        self.send_timer.start(&response, now);
+        if let Some(watcher) = self.counted.get(&response.watch_id) {
+            watcher.top.sent(|| response.encoded_len());
         }
-        self.send_timer.stop();
-        let response = self.next_response().await.transpose();
-        if let Some(Ok(response)) = &response {
-            self.send_timer.start(response);
-            if let Some(watcher) = self.counted.get(&response.watch_id) {
-                watcher.top.sent(|| response.encoded_len());
-            }
-        }
-        self.ended = !matches!(response, Some(Ok(_)));
-        response
+        Some(response)
     }
 
-    async fn next_response(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
-        loop {
-            if let Some(response) = self.responses.pop_front() {
-                self.cursor.hub().counters().add_pending_events(-(response.events.len() as i64));
-                self.is_within_revision = response.fragment;
-                return Ok(Some(response));
-            }
+    /// Waits until a response is queued. Returns without one if the stream is over.
+    async fn fill(&mut self) -> Result<(), Status> {
+        while self.responses.is_empty() {
             if std::mem::take(&mut self.should_yield) {
                 // `yield_now` wouldn't do: the body polls again at once if it had responses to send.
                 let pause = Pause::start();
@@ -125,11 +115,12 @@ impl Session {
             if self.cursor.has_work() {
                 self.step().await?;
             } else if self.requests.is_none() && self.cursor.is_empty() {
-                return Ok(None);
+                break;
             } else {
                 self.wait().await?;
             }
         }
+        Ok(())
     }
 
     /// Handles the requests that have arrived, then reads the next batch of events for this stream's watchers.
@@ -324,8 +315,53 @@ impl Session {
     }
 }
 
+/// A session's messages. One step can queue thousands, so taking one creates no future.
+enum Responses {
+    Idle(Open),
+    Filling(BoxFuture<'static, Result<Open, Status>>),
+    Ended,
+}
+
+impl Stream for Responses {
+    type Item = Result<pb::WatchResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if let Self::Idle(Open(Some(session))) = &mut *self {
+            let now = Instant::now();
+            session.send_timer.stop(now);
+            if let Some(response) = session.pop(now) {
+                return Poll::Ready(Some(Ok(response)));
+            }
+        }
+        let mut filling = match std::mem::replace(&mut *self, Self::Ended) {
+            Self::Idle(open) => open.fill().boxed(),
+            Self::Filling(filling) => filling,
+            Self::Ended => return Poll::Ready(None),
+        };
+        let Poll::Ready(filled) = filling.poll_unpin(cx) else {
+            *self = Self::Filling(filling);
+            return Poll::Pending;
+        };
+        let mut open = filled?;
+        let response = open.0.as_mut().and_then(|session| session.pop(Instant::now()));
+        if response.is_some() {
+            *self = Self::Idle(open);
+        }
+        Poll::Ready(response.map(Ok))
+    }
+}
+
 /// Has a session until its stream is dropped.
 struct Open(Option<Box<Session>>);
+
+impl Open {
+    async fn fill(mut self) -> Result<Self, Status> {
+        if let Some(session) = &mut self.0 {
+            session.fill().await?;
+        }
+        Ok(self)
+    }
+}
 
 impl Drop for Open {
     fn drop(&mut self) {

@@ -10,11 +10,6 @@ use crate::backend::{Error, Family, RowKey, SizeCheck};
 
 /// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
 const MAX_STEPS_BEFORE_SEEK: u32 = 16;
-/// The same after a row that has needed a seek, because the next one is probably as far away. The keys don't show that:
-/// a revision can have any number of rows.
-const FEW_STEPS_BEFORE_SEEK: u32 = 2;
-/// Once in this many rows, the iterator takes all steps anyway, in case the rows are closer now.
-const ROWS_PER_FULL_ATTEMPT: usize = 16;
 /// Maximum number of deletion markers that one call of `next` passes. A compaction can leave millions in a row.
 const MAX_SKIPPED_MARKERS: u64 = 32;
 /// Number of rows in one multi-get. RocksDB splits larger ones into batches of this size.
@@ -109,16 +104,13 @@ impl RocksBackend {
             status => self.check_corruption(status),
         };
         let mut stored = self.db.raw_iterator_cf_opt(family, options);
-        let mut was_far = false;
-        for (count, (at, key)) in wanted.enumerate() {
-            let is_likely_far = was_far && count % ROWS_PER_FULL_ATTEMPT != 1;
-            let mut steps = if is_likely_far { FEW_STEPS_BEFORE_SEEK } else { MAX_STEPS_BEFORE_SEEK };
-            while steps > 0 && stored.key().is_some_and(|stored| stored < key) {
+        for (at, key) in wanted {
+            let mut steps = 0;
+            while steps < MAX_STEPS_BEFORE_SEEK && stored.key().is_some_and(|stored| stored < key) {
                 stored.next();
-                steps -= 1;
+                steps += 1;
             }
-            was_far = stored.key().is_none_or(|stored| stored < key);
-            if was_far {
+            if stored.key().is_none_or(|stored| stored < key) {
                 // Check for an error before the seek, which would clear it.
                 check(stored.status())?;
                 stored.seek(key);
@@ -135,7 +127,13 @@ impl RocksBackend {
 pub(super) fn is_scattered(keys: &[RowKey]) -> bool {
     let mains = || keys.iter().map(|key| key.revision().main);
     let (Some(first), Some(last)) = (mains().min(), mains().max()) else { return false };
-    (last - first) / i64::from(MAX_STEPS_BEFORE_SEEK) > keys.len() as i64
+    // A revision can have any number of rows. Counting those that lie between the keys needs the keys in order.
+    let skipped = |pair: &[RowKey]| {
+        let (one, next) = (pair[0].revision(), pair[1].revision());
+        if one.main == next.main { next.sub - one.sub } else { next.sub }
+    };
+    let within_revisions: i64 = if keys.is_sorted() { keys.windows(2).map(skipped).sum() } else { 0 };
+    (last - first + within_revisions) / i64::from(MAX_STEPS_BEFORE_SEEK) > keys.len() as i64
 }
 
 /// Copies rows that are read together into shared buffers. Such rows are usually freed together, and freeing few large

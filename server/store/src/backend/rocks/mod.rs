@@ -601,8 +601,8 @@ mod tests {
         set_perf_stats(PerfStatsLevel::EnableCount);
         let mut counters = PerfContext::default();
         counters.reset();
-        assert!(rocks.rows(&Vec::from_iter((2..102).map(|main| key(main, 0)))).unwrap().iter().all(Option::is_some));
-        assert!((1..400).contains(&counters.metric(PerfMetric::NextOnMemtableCount)));
+        assert!(rocks.rows(&Vec::from_iter((2..102).map(|main| key(main, 50)))).unwrap().iter().all(Option::is_some));
+        assert_eq!(counters.metric(PerfMetric::NextOnMemtableCount), 0);
     }
 
     #[test]
