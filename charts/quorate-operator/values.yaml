@@ -67,6 +67,10 @@ rbac:
   # `create` is true and watchNamespace is empty.
   aggregate: auto
 
+# Creates a ValidatingAdmissionPolicy that refuses the foreground deletion of an EtcdCluster during a join. `auto` does
+# so if rbac.create is true and watchNamespace is empty.
+admissionPolicy: auto
+
 resources:
   requests:
     cpu: 10m

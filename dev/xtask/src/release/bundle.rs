@@ -43,8 +43,9 @@ fn render(paths: &Paths) -> Result<Vec<Value>, Failure> {
     tools::build(paths, &["helm"])?;
     let options = ["--kube-version=1.36", "--api-versions=security.openshift.io/v1", "--set=crds.install=false"];
     let mut helm = run::command(paths, paths.tools().join("helm"), &["template", PACKAGE, "charts/quorate-operator"]);
-    // OLM creates the aggregated roles itself, for each CRD of the bundle.
-    helm.args(options).arg(format!("--set=rbac.aggregate=false,registry.mirror={PLACEHOLDER_REGISTRY}"));
+    // OLM creates the aggregated roles itself, for each CRD of the bundle. It installs no admission policies.
+    helm.args(options).arg("--set=rbac.aggregate=false,admissionPolicy=false");
+    helm.arg(format!("--set=registry.mirror={PLACEHOLDER_REGISTRY}"));
     parse(&run::output(helm)?)
 }
 

@@ -2,6 +2,7 @@
 
 use hyper::Method;
 use quorate_e2e::binaries;
+use quorate_e2e::client::ctl::Output;
 use quorate_e2e::history::Dialer;
 use quorate_e2e::kubernetes::{Image, OperatorEnv};
 use serde_json::{Value, json};
@@ -104,6 +105,10 @@ fn documented(language: &str) -> String {
     page.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0.to_owned()
 }
 
+async fn try_deletion(env: &OperatorEnv, cascade: &str) -> Output {
+    env.kubectl(&["delete", "etcdcluster/new", "--dry-run=server", &format!("--cascade={cascade}")]).await.unwrap()
+}
+
 #[tokio::test]
 async fn release_of_chart_with_default_authentication_is_adopted_as_documented() {
     let mut env = OperatorEnv::start(1).await.unwrap();
@@ -123,10 +128,18 @@ async fn release_of_chart_with_default_authentication_is_adopted_as_documented()
     let manifest = documented("yaml").replace("spec:\n", "spec:\n  image: {pullPolicy: Never}\n");
     let (without_jwt, _) = manifest.split_once("\n  etcd:").unwrap();
     env.apply(without_jwt).await.unwrap();
+    let policy =
+        ["template", &chart("quorate-operator"), "--set=registry.mirror=quorate.test", "-stemplates/admission.yaml"];
+    let policy =
+        env.kubernetes.helm(&[&policy[..], &["--kube-version=1.36"]].concat()).await.unwrap().success().unwrap();
+    env.apply(&policy).await.unwrap();
     let status = env.until("new", "a refusal", |status| status["phase"] == "Invalid").await.unwrap()["status"].take();
     assert!(text(&status["message"]).contains("JWT"), "{status:#}");
     env.apply(&manifest).await.unwrap();
     env.until("new", "the new members", |status| status["join"]["phase"] == "Joined").await.unwrap();
+    let refused = try_deletion(&env, "foreground").await;
+    assert!(refused.code == 1 && refused.stderr.contains("propagation policy Background"), "{refused:?}");
+    try_deletion(&env, "background").await.success().unwrap();
     let status = Namespace::of(&env).status("new").await;
     assert!(status.contains("Joined, with the old members db-etcd-"), "{status}");
     env.kubectl(&["annotate", "etcdcluster/new", "quorate.io/rotate-ca=1"]).await.unwrap().success().unwrap();
@@ -137,6 +150,7 @@ async fn release_of_chart_with_default_authentication_is_adopted_as_documented()
     env.until("new", "the cutover", |status| status["join"]["phase"] == "Done").await.unwrap();
     env.kubernetes.helm(&["uninstall", "db"]).await.unwrap().success().unwrap();
     env.wait_running("new", 3).await.unwrap();
+    try_deletion(&env, "foreground").await.success().unwrap();
     assert_eq!(run("--endpoints=new-client.default.svc:2379 get key").await, "key\nvalue\n");
     assert_eq!(run("--endpoints=new-client.default.svc:2379 member list").await.lines().count(), 3);
 }

@@ -145,6 +145,8 @@ fn operator_chart_omits_disabled_parts() {
         ("podDisruptionBudget.enabled=false", "kind: PodDisruptionBudget"),
         ("platformAssignsIds=true", "runAsUser: 65532"),
         ("watchNamespace=team", "kind: ClusterRole"),
+        ("watchNamespace=team", "kind: ValidatingAdmissionPolicy"),
+        ("admissionPolicy=false", "kind: ValidatingAdmissionPolicy"),
     ] {
         assert!(default.contains(gone), "{gone:?} is never there");
         assert!(!template("quorate-operator", &[value]).unwrap().contains(gone), "{value}: {gone:?} is still there");

@@ -1,0 +1,35 @@
+{{- /* An installation for one namespace may lack the permission to create cluster-scoped objects. */}}
+{{- $enabled := ternary .Values.admissionPolicy "auto" (hasKey .Values "admissionPolicy") }}
+{{- if eq (toString $enabled) "auto" }}
+{{- $enabled = and .Values.rbac.create (not .Values.watchNamespace) }}
+{{- end }}
+{{- if $enabled }}
+# A foreground deletion stops the pods before the operator can remove their members, and the old members may need their
+# votes. A CRD's validation rules don't run for deletions.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ include "operator.name" . }}
+  labels: {{- include "operator.labels" . | nindent 4 }}
+spec:
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [quorate.io], apiVersions: ["*"], resources: [etcdclusters], operations: [DELETE]}
+  matchConditions:
+    - name: joining
+      expression: "'quorate.io/leave-cluster' in oldObject.metadata.?finalizers.orValue([])"
+  validations:
+    - expression: "request.options.?propagationPolicy.orValue('') != 'Foreground'"
+      message: >-
+        the members of this EtcdCluster have joined another cluster, and a foreground deletion would stop them before
+        they have left it. Use kubectl delete, or the propagation policy Background
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ include "operator.name" . }}
+  labels: {{- include "operator.labels" . | nindent 4 }}
+spec:
+  policyName: {{ include "operator.name" . }}
+  validationActions: [Deny]
+{{- end }}
