@@ -240,7 +240,7 @@ fn peers() -> Seeds {
         append.encode_to_vec(),
         peer::AppendResponse {
             result: Some(conflict),
-            beat: Some(peer::BeatAnswer { disk_is_full: true, sum: checksum, applied: 9 }),
+            beat: Some(peer::BeatAnswer { disk_is_full: true, sum: checksum, applied: 9, asks_for_delay: false }),
         }
         .encode_to_vec(),
         peer::VoteRequest { vote, last_log_id: last, leadership_transfer: true }.encode_to_vec(),

@@ -64,7 +64,7 @@ impl DiskMonitor {
     pub fn check(&mut self, measure_store: impl FnOnce() -> CompactionSpace) -> io::Result<DiskStatus> {
         let (mut data, mut compaction) = (DiskSpace::from_path(&self.data)?, CompactionSpace::default());
         // Compactions matter only when free space is low.
-        if data.free < 2 * data.min_free() {
+        if self.is_full || data.free < 2 * data.min_free() {
             compaction = measure_store();
             // Measure again: the store may have deleted the temporary files meanwhile.
             data = DiskSpace::from_path(&self.data)?;
@@ -285,7 +285,9 @@ mod tests {
 
     #[test]
     fn temporary_compaction_files_count_as_free_space() {
-        let is_full = |temporary| decide(DiskSpace { size: 1 << 30, free: 100 * MIB }, temporary, true, false).is_full;
+        let space = DiskSpace { size: 1 << 30, free: 100 * MIB };
+        let is_full =
+            |temporary_bytes| decide(space, CompactionSpace { temporary_bytes, pending_bytes: 0 }, true, false).is_full;
         assert!(is_full(0) && !is_full(100 * MIB));
     }
 }

@@ -349,6 +349,8 @@ impl Member {
     /// Rejects a request that adds `cost_bytes` if a majority of members have a full disk, or if the database would
     /// reach its quota. The latter also raises the NOSPACE alarm. If history is in the way, waits for its compaction.
     pub async fn check_quota(&self, cost_bytes: usize) -> Result<(), Status> {
+        let (full_for, is_filling) = (|| self.0.raft.refuses_growth_for(), || self.0.raft.delays_growth());
+        let disks_are_full = cost_bytes > 0 && quota::disks_stay_full(full_for, is_filling).await;
         let size = match self.compaction_gate().filter(|_| cost_bytes > 0) {
             Some(gate) => {
                 let admitted = gate.admit(&self.0.store, cost_bytes as u64, self.0.raft.request_timeout()).await;
@@ -356,8 +358,6 @@ impl Member {
             }
             None => self.0.store.size().total.unsigned_abs(),
         };
-        let (full_for, is_filling) = (|| self.0.raft.refuses_growth_for(), || self.0.raft.delays_growth());
-        let disks_are_full = cost_bytes > 0 && quota::disks_stay_full(full_for, is_filling).await;
         let quota_bytes = match quota::check(cost_bytes, disks_are_full, size, self.0.limits.quota_bytes) {
             None => return Ok(()),
             Some(NoSpace::DisksFull) => return Err(status::no_space()),

@@ -8,13 +8,11 @@ use quorate_proto::peer;
 use quorate_store::{Checksum, Store};
 use tokio::sync::watch;
 
+use super::growth_delay::{GrowthDelay, MAX_DELAY};
 use crate::status::Status;
 
 /// How long the leader keeps comparing checksums at the same index, so that followers have time to apply it.
 const CHECKSUM_ROUND: Duration = Duration::from_millis(250);
-/// How long writes wait for a voter whose disk has become full. It can't refuse the others' writes, and they would use
-/// up the space that its RocksDB compactions need.
-const GROWTH_DELAY: Duration = Duration::from_secs(2);
 
 pub struct HeartbeatState {
     own_id: u64,
@@ -24,21 +22,24 @@ pub struct HeartbeatState {
     reports: Mutex<HeartbeatReports>,
     /// Since when the cluster refuses growth, as far as callers have asked. The disk monitor does several times a second.
     refuses_since: Mutex<Option<Instant>>,
+    own_delay: Mutex<GrowthDelay>,
     /// Counts store checksum mismatches on any member, including this one.
     checksum_mismatches: watch::Sender<u64>,
 }
 
-/// The members' latest heartbeat reports, and the decisions based on them.
+/// The members' latest heartbeat reports, and the decisions based on them. Pure logic without clock or store.
 #[derive(Default)]
 pub struct HeartbeatReports {
     own_id: u64,
     leader: u64,
     voters: Vec<u64>,
-    /// Members that last reported a full disk, including this one, and when they first did.
-    full: BTreeMap<u64, Instant>,
+    /// Members that last reported a full disk, including this one.
+    full: HashSet<u64>,
     /// Whether the leader reported that most disks are full, so that writes that grow the store are rejected.
     leader_refuses_growth: bool,
-    leader_delays_growth: bool,
+    /// The peers whose last heartbeat or response has asked to delay such writes, and when they first did. The time
+    /// ends the delay for a peer that has died.
+    delaying: BTreeMap<u64, Instant>,
     /// The leader's store checksum that followers currently compare theirs with, and the time it was taken.
     checksum_round: Option<(Instant, Checksum)>,
     /// Members whose store checksum differs from the leader's.
@@ -65,7 +66,7 @@ impl HeartbeatReports {
 
     fn set_disk_full(&mut self, member: u64, is_full: bool) {
         if is_full {
-            self.full.entry(member).or_insert_with(Instant::now);
+            self.full.insert(member);
         } else {
             self.full.remove(&member);
         }
@@ -79,7 +80,7 @@ impl HeartbeatReports {
         }
         self.voters = status.members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
         self.applied.retain(|id, _| self.voters.contains(id));
-        self.full.retain(|id, _| *id == self.own_id || status.members.iter().any(|member| member.id == *id));
+        self.full.retain(|id| *id == self.own_id || status.members.iter().any(|member| member.id == *id));
     }
 
     /// Returns whether writes that grow the store are rejected, because no quorum of voters has free disk space.
@@ -87,13 +88,16 @@ impl HeartbeatReports {
         if self.leader == self.own_id { self.are_most_disks_full() } else { self.leader_refuses_growth }
     }
 
-    fn delays_growth(&self) -> bool {
-        let is_filling = |(id, since): (&u64, &Instant)| self.voters.contains(id) && since.elapsed() < GROWTH_DELAY;
-        self.leader != self.own_id && self.leader_delays_growth || self.full.iter().any(is_filling)
+    fn set_delaying(&mut self, member: u64, asks: bool, now: Instant) {
+        if asks {
+            self.delaying.entry(member).or_insert(now);
+        } else {
+            self.delaying.remove(&member);
+        }
     }
 
     fn are_most_disks_full(&self) -> bool {
-        let full = self.voters.iter().filter(|voter| self.full.contains_key(voter)).count();
+        let full = self.voters.iter().filter(|voter| self.full.contains(voter)).count();
         full > 0 && (self.voters.len() - full) * 2 <= self.voters.len()
     }
 
@@ -131,12 +135,14 @@ impl HeartbeatState {
     pub fn new(own_id: u64, store: Store, last_index: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let reports = Mutex::new(HeartbeatReports::new(own_id));
         let (last_index, refuses_since) = (Box::new(last_index), Mutex::default());
-        Self { own_id, store, last_index, reports, refuses_since, checksum_mismatches: watch::Sender::new(0) }
+        let (own_delay, checksum_mismatches) = (Mutex::default(), watch::Sender::new(0));
+        Self { own_id, store, last_index, reports, refuses_since, own_delay, checksum_mismatches }
     }
 
     /// Records whether this member's own disk is full.
     pub fn set_disk_full(&self, is_full: bool) {
         self.reports.lock().set_disk_full(self.own_id, is_full);
+        self.own_delay.lock().record(is_full, Instant::now());
     }
 
     /// Replaces the heartbeats: a follower derives its leader's decision from the peers' own reports.
@@ -148,7 +154,7 @@ impl HeartbeatState {
     }
 
     pub fn is_full(&self, member: u64) -> bool {
-        self.reports.lock().full.contains_key(&member)
+        self.reports.lock().full.contains(&member)
     }
 
     /// Returns whether a follower's store checksum differs from this leader's.
@@ -172,12 +178,20 @@ impl HeartbeatState {
         since.map(|since| since.elapsed())
     }
 
+    /// Returns whether writes that grow the data should wait, because a voter's disk has just become full.
     pub fn delays_growth(&self) -> bool {
-        self.reports.lock().delays_growth()
+        let reports = self.reports.lock();
+        let is_asking = |(id, since): (&u64, &Instant)| reports.voters.contains(id) && since.elapsed() < MAX_DELAY;
+        reports.delaying.iter().any(is_asking) || reports.full.contains(&self.own_id) && self.asks_for_delay()
+    }
+
+    fn asks_for_delay(&self) -> bool {
+        self.own_delay.lock().is_active(Instant::now())
     }
 
     /// Builds the leader's heartbeat payload for the follower `target`.
     pub fn request_for(&self, target: u64) -> peer::Beat {
+        let delays_growth = self.delays_growth();
         let mut reports = self.reports.lock();
         let is_over = |(since, _): &(Instant, Checksum)| since.elapsed() > CHECKSUM_ROUND;
         if reports.checksum_round.as_ref().is_none_or(is_over) {
@@ -188,7 +202,7 @@ impl HeartbeatState {
         }
         peer::Beat {
             refuses_growth: reports.refuses_growth(),
-            delays_growth: reports.delays_growth(),
+            delays_growth,
             sum: reports.checksum_round.map(|(_, sum)| to_wire(sum)),
             differs: reports.mismatched.contains(&target),
             lacks_committed: reports.ahead.contains(&target),
@@ -200,19 +214,22 @@ impl HeartbeatState {
         let own = request.sum.as_ref().and_then(|sum| self.store.compare_checksum(from_wire(sum)));
         let mut reports = self.reports.lock();
         reports.leader_refuses_growth = request.refuses_growth;
-        reports.leader_delays_growth = request.delays_growth;
+        let leader = reports.leader;
+        reports.set_delaying(leader, request.delays_growth, Instant::now());
         if reports.record_mismatch(self.own_id, request.differs) {
             self.count_mismatch();
         }
         peer::BeatAnswer {
-            disk_is_full: reports.full.contains_key(&self.own_id),
+            disk_is_full: reports.full.contains(&self.own_id),
             sum: own.map(to_wire),
             applied: self.store.applied().index,
+            asks_for_delay: self.asks_for_delay(),
         }
     }
 
     pub fn on_response(&self, from: u64, response: &peer::BeatAnswer) {
         let mut reports = self.reports.lock();
+        reports.set_delaying(from, response.asks_for_delay, Instant::now());
         let last_index = (self.last_index)();
         let Divergence { is_ahead, differs } = reports.on_response(from, response, last_index);
         if is_ahead {
@@ -285,19 +302,25 @@ mod tests {
     }
 
     #[test]
-    fn all_members_delay_store_growth_for_a_while_when_one_voter_runs_out_of_space() {
+    fn all_members_delay_store_growth_only_when_a_voter_has_just_run_out_of_space() {
         let ((leader, _), (second, _), (third, _), (learner, _)) =
             (member(LEADER, 3), member(2, 3), member(3, 3), member(4, 3));
         let delays = || {
             [&learner, &third, &second].into_iter().for_each(|follower| exchange_heartbeat(&leader, follower));
             [&leader, &second].map(HeartbeatState::delays_growth)
         };
-        learner.set_disk_full(true);
-        assert_eq!(delays(), [false; 2]);
+        let fill = |member: &HeartbeatState| {
+            *member.own_delay.lock() = GrowthDelay::ReadyFrom(Instant::now());
+            member.set_disk_full(true);
+        };
+        // As after a leader change, this leader hasn't seen that disk fill up.
         third.set_disk_full(true);
-        assert_eq!(delays(), [true; 2]);
-        leader.reports.lock().full.values_mut().for_each(|since| *since -= GROWTH_DELAY);
+        fill(&learner);
         assert_eq!(delays(), [false; 2]);
+        fill(&third);
+        assert_eq!(delays(), [true; 2]);
+        leader.reports.lock().delaying.values_mut().for_each(|since| *since -= MAX_DELAY);
+        assert!(!leader.delays_growth(), "a dead member delays nothing");
     }
 
     #[test]

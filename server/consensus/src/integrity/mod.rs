@@ -3,5 +3,6 @@
 
 pub(crate) mod acknowledged;
 pub(crate) mod fork;
+mod growth_delay;
 pub(crate) mod heartbeat_state;
 pub(crate) mod state;

@@ -4,17 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Size of a permit. A semaphore grants at most `u32::MAX` permits at once.
 const PERMIT_BYTES: usize = 1 << 10;
 /// A queue that hasn't moved for this long is reported as stalled.
 const STALL: Duration = Duration::from_secs(10);
-/// The same for spare memory. Clients that read return theirs several times in this time.
-const SPARE_STALL: Duration = Duration::from_secs(1);
 /// A slow client keeps its reservation. So a stream leaves the queue after this many reports in a row.
 const MAX_STALLS: usize = 3;
 
@@ -27,7 +23,6 @@ pub struct Budget {
     /// Signals each end of a successful wait.
     granted: watch::Sender<()>,
     stalled: watch::Sender<()>,
-    lacks_spare_since: Mutex<Option<Instant>>,
 }
 
 impl Budget {
@@ -39,7 +34,6 @@ impl Budget {
             permits: permits.into(),
             granted: watch::Sender::new(()),
             stalled: watch::Sender::new(()),
-            lacks_spare_since: Mutex::default(),
         }
     }
 
@@ -71,19 +65,11 @@ impl Budget {
         Arc::clone(&self.free).try_acquire_many_owned(permits(bytes)).ok()
     }
 
-    /// Reserves memory that the caller can do without. Half of the budget stays for those that can't.
-    pub fn try_reserve_spare(&self, bytes: usize) -> Option<Reservation> {
-        (self.reserved_bytes() + bytes <= self.total_bytes() / 2).then(|| self.try_reserve(bytes))?
-    }
-
-    /// Records whether a stream got all the spare memory that it wanted. If none does for a while, clients that have
-    /// stopped reading may hold it, so that is reported as a stall.
-    pub fn record_spare(&self, is_granted: bool) {
-        let mut since = self.lacks_spare_since.lock();
-        *since = (!is_granted).then(|| since.unwrap_or_else(Instant::now));
-        if since.take_if(|since| since.elapsed() >= SPARE_STALL).is_some() {
-            self.stalled.send_replace(());
-        }
+    /// Reserves memory that the caller can do without. Half of the budget stays for those that can't. Reads of
+    /// history leave another eighth, so that clients which stall while they catch up can't make a synced stream lag.
+    pub fn try_reserve_spare(&self, bytes: usize, is_for_history: bool) -> Option<Reservation> {
+        let eighths = if is_for_history { 3 } else { 4 };
+        (self.reserved_bytes() + bytes <= self.total_bytes() / 8 * eighths).then(|| self.try_reserve(bytes))?
     }
 
     /// Waits until `bytes` are free. Callers are served in order. Returns `None` if the queue stays stalled.

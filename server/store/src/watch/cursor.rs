@@ -181,9 +181,9 @@ impl Cursor {
         if !self.has_backlog() {
             return Ok(Vec::new());
         }
-        let step_bytes = self.step_size.start(&self.hub, self.copies);
         let jobs = self.continued.take().map(|job| Arc::from([job])).or_else(|| self.large_jobs());
         let serves_lagging = !self.lagging.ids.is_empty() && (self.is_turn_of_lagging || self.unread.first().is_none());
+        let step_bytes = self.step_size.start(&self.hub, self.copies, serves_lagging);
         // The boxes keep the rare steps out of every stream's future.
         let batches = match jobs {
             Some(jobs) => Box::pin(self.serve(jobs, step_bytes)).await?,

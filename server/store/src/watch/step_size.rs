@@ -31,26 +31,20 @@ impl StepSize {
     }
 
     /// Returns the bytes of events for the next step. The caller needs `copies` times their memory.
-    pub(super) fn start(&mut self, hub: &Hub, copies: usize) -> usize {
+    pub(super) fn start(&mut self, hub: &Hub, copies: usize, is_for_history: bool) -> usize {
         self.factor = match self.unfinished_at.take().map(|ended| ended.elapsed()) {
             Some(elapsed) if elapsed < QUICK => MAX_FACTOR.min(GROWTH * self.factor),
             Some(elapsed) if elapsed < SLOW => self.factor,
             _ => self.factor.div_ceil(2),
         };
-        let (budget, base_bytes) = (hub.budget(), hub.options().batch_bytes);
-        // The `prev_kv` values may take as much again.
-        let unit_bytes = 2 * copies * base_bytes;
-        // A small budget never has enough for the largest steps, so their refusal is no sign of a stall.
-        let wanted = self.factor.min(budget.total_bytes() / 4 / unit_bytes);
+        let base_bytes = hub.options().batch_bytes;
         while self.factor > 1 {
-            self.reservation = budget.try_reserve_spare(self.factor * unit_bytes);
+            // The `prev_kv` values may take as much again.
+            self.reservation = hub.budget().try_reserve_spare(2 * copies * self.factor * base_bytes, is_for_history);
             if self.reservation.is_some() {
                 break;
             }
             self.factor /= 2;
-        }
-        if wanted > 1 {
-            budget.record_spare(self.factor >= wanted);
         }
         self.factor * base_bytes
     }
@@ -71,7 +65,7 @@ mod tests {
             size.finish(has_more);
             tokio::time::advance(client_time).await;
             size.reservation = None;
-            *step = size.start(hub, 1) >> 10;
+            *step = size.start(hub, 1, false) >> 10;
         }
         kib
     }
@@ -94,14 +88,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stream_that_keeps_the_spare_memory_from_others_is_reported_as_a_stall() {
-        let hub = Hub::new(Options { budget_bytes: 4 << 20, ..Options::default() }, 1);
-        let ([mut first, mut second], stalls) = ([StepSize::new(), StepSize::new()], hub.budget().stalls());
-        for (size, is_stall) in [(&mut first, false), (&mut second, true)] {
-            for _ in 0..10 {
-                steps(size, &hub, true, QUICK / 2).await;
-            }
-            assert_eq!(stalls.has_changed().unwrap(), is_stall);
+    async fn streams_that_stall_while_they_catch_up_leave_large_steps_to_a_synced_one() {
+        let hub = Hub::new(Options { budget_bytes: 64 << 20, ..Options::default() }, 1);
+        let mut stalled = Vec::from_iter((0..100).map(|_| StepSize::new()));
+        for size in &mut stalled {
+            size.finish(true);
+            size.start(&hub, 1, true);
         }
+        assert_eq!(steps(&mut StepSize::new(), &hub, true, Duration::ZERO).await, [256, 1024, 4096, 4096]);
     }
 }
