@@ -128,11 +128,9 @@ async fn release_of_chart_with_default_authentication_is_adopted_as_documented()
     let manifest = documented("yaml").replace("spec:\n", "spec:\n  image: {pullPolicy: Never}\n");
     let (without_jwt, _) = manifest.split_once("\n  etcd:").unwrap();
     env.apply(without_jwt).await.unwrap();
-    let policy =
-        ["template", &chart("quorate-operator"), "--set=registry.mirror=quorate.test", "-stemplates/admission.yaml"];
-    let policy =
-        env.kubernetes.helm(&[&policy[..], &["--kube-version=1.36"]].concat()).await.unwrap().success().unwrap();
-    env.apply(&policy).await.unwrap();
+    let flags = ["--kube-version=1.36", "--set=registry.mirror=quorate.test", "--show-only=templates/admission.yaml"];
+    let policy = env.kubernetes.helm(&[&["template", &chart("quorate-operator")], &flags[..]].concat()).await;
+    env.apply(&policy.unwrap().success().unwrap()).await.unwrap();
     let status = env.until("new", "a refusal", |status| status["phase"] == "Invalid").await.unwrap()["status"].take();
     assert!(text(&status["message"]).contains("JWT"), "{status:#}");
     env.apply(&manifest).await.unwrap();

@@ -72,7 +72,7 @@ impl Repair {
             warn("failed to remove the files of a failed repair", fields);
         });
         let copy = copy.map_err(to_failure)?;
-        let _cleaner = Cleaner::start(Path::new(&self.output_dir))?;
+        let _cleaner = Cleaner::start(Path::new(&self.output_dir));
         let mut progress = Progress::new("copying", original.size_bytes());
         copy.copy_files(&mut |bytes| progress.add(bytes as usize)).map_err(to_failure)?;
         drop(progress);

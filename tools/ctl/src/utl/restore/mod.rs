@@ -108,7 +108,7 @@ fn execute(plan: &RestorePlan) -> Result<(), Failure> {
     });
     let staging = staging.map_err(|error| failed(describe(&error)))?;
     // A database in etcd's format has no name until it is complete.
-    let _cleaner = matches!(plan.format, Format::Quorate(_)).then(|| Cleaner::start(&plan.data_dir)).transpose()?;
+    let _cleaner = matches!(plan.format, Format::Quorate(_)).then(|| Cleaner::start(&plan.data_dir));
     let written = copy_verified(plan, &staging, file)?;
     if let RestoreStats { latest, bumped: Some(bumped), .. } = written {
         let amount = bumped - latest;
