@@ -217,16 +217,7 @@ async fn overwrites_of_live_data_near_the_quota_fail_no_write_on_a_disk_of_twice
 #[ignore = "needs root, time"]
 async fn overwrites_of_live_data_near_the_quota_keep_a_quorum_running_on_disks_of_twice_the_quota() {
     const KEYS: usize = 420;
-    let mut cluster = Cluster::builder(Flavour::Quorate, 3).flag(quota(512 << 20)).prepare().unwrap();
-    let mut volumes = Vec::new();
-    for at in 0..3 {
-        let dir = cluster.dir().join(format!("disk-{at}"));
-        std::fs::create_dir(&dir).unwrap();
-        let volume = Volume::tmpfs(&dir, 1024).await.unwrap();
-        cluster.member(at).flag(format!("--data-dir={}", volume.path().join("data").display()));
-        volumes.push(volume);
-    }
-    cluster.launch_all().await.unwrap();
+    let (mut cluster, _volumes) = start_on_small_disks().await;
     let value = noise(1 << 20);
     let write = async |writer: usize| {
         let mut client = cluster.client().await.unwrap();
@@ -243,6 +234,21 @@ async fn overwrites_of_live_data_near_the_quota_keep_a_quorum_running_on_disks_o
     join_all((0..6).map(write)).await;
     let restarted = (0..3).filter(|at| cluster.member(*at).running().unwrap().log().contains("restarting the member"));
     assert!(restarted.count() < 2);
+}
+
+/// Starts three members with the operator's settings for volumes of 1 GiB.
+pub(crate) async fn start_on_small_disks() -> (Cluster, Vec<Volume>) {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).flag(quota(512 << 20)).prepare().unwrap();
+    let mut volumes = Vec::new();
+    for at in 0..3 {
+        let dir = cluster.dir().join(format!("disk-{at}"));
+        std::fs::create_dir(&dir).unwrap();
+        let volume = Volume::tmpfs(&dir, 1024).await.unwrap();
+        cluster.member(at).flag(format!("--data-dir={}", volume.path().join("data").display()));
+        volumes.push(volume);
+    }
+    cluster.launch_all().await.unwrap();
+    (cluster, volumes)
 }
 
 async fn overwrite_on_disk(mut cluster: Cluster, size_mib: u32, other_mib: u64) {

@@ -45,7 +45,7 @@ pub use engine::handle::Handle;
 pub use engine::{Capabilities, Engine};
 pub use error::{Error, FatalReason, Remedy, StartError};
 pub use handler::snapshot::{
-    Error as SnapshotError, clean_up as clean_up_snapshots, is_incoming as is_incoming_snapshot,
+    Error as SnapshotError, SnapshotShortage, clean_up as clean_up_snapshots, is_incoming as is_incoming_snapshot,
 };
 pub use handler::{PeerError, PeerHandler};
 pub use headers::*;

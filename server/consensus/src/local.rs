@@ -11,6 +11,7 @@ use quorate_wal::Wal;
 use tokio::sync::watch;
 
 use crate::error::{Error, FatalReason};
+use crate::handler::snapshot::SnapshotShortage;
 use crate::integrity::heartbeat_state::HeartbeatState;
 use crate::integrity::state::Integrity;
 use crate::membership::change::{Change, Replacement};
@@ -37,6 +38,7 @@ pub struct Local {
     /// Time of the last RPC from a leader on Quorate's peer protocol, or of openraft's start.
     pub last_leader_contact: parking_lot::Mutex<Instant>,
     pub fatal: watch::Sender<Option<FatalReason>>,
+    pub snapshot_shortage: watch::Sender<Option<SnapshotShortage>>,
     /// Whether the WAL or the store is stalled on a full disk.
     pub is_stalled: watch::Sender<bool>,
     /// Timeout of a client request, from arrival to response.
@@ -74,6 +76,7 @@ impl Local {
             leader_changes: AtomicU64::new(0),
             last_leader_contact: parking_lot::Mutex::new(Instant::now()),
             fatal: watch::Sender::new(None),
+            snapshot_shortage: watch::Sender::new(None),
             is_stalled: watch::Sender::new(false),
             // etcd's limit: five seconds for queueing, computation and disk, plus two election timeouts.
             request_timeout: Duration::from_secs(5) + 2 * options.election,

@@ -62,7 +62,7 @@ async fn watch_space(
             }
             Err(_) => return,
         };
-        let is_full = usage.is_full || gate.is_wal_almost_full();
+        let is_full = usage.is_full || gate.is_wal_almost_full() || raft.lacks_space_for_snapshot();
         let space = SpaceLevel::new(is_full, raft.refuses_growth(), gate);
         let restarts = may_restart(usage, started) && gate.needs_restart();
         // Skip the disk space message if the member is about to restart, because the user needn't free any space.

@@ -8,6 +8,7 @@
 //! | [`start`] | the startup loop: inspect, decide, act |
 //! | [`inspect`], [`consistency`] | open the WAL and the store, and classify their faults |
 //! | [`running`], [`scrub`] | the same loop at runtime, and the daily scrub that finds faults |
+//! | [`snapshot_space`] | notice that the leader's snapshot fits only in place of the store |
 //! | [`replace`], [`quarantine`] | request this member's replacement, and quarantine its old data |
 //! | [`force`], [`salvage`] | `--force-new-cluster`, also with a corrupt WAL |
 //! | [`removal`] | tell a removed member whether it has writes that a forced cluster lacks |
@@ -30,6 +31,7 @@ mod replace;
 mod running;
 mod salvage;
 mod scrub;
+mod snapshot_space;
 mod start;
 
 use std::path::Path;

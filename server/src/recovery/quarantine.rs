@@ -63,7 +63,7 @@ fn move_files(disk: &dyn Disk, from: &Path, to: &Path, is_wanted: impl Fn(&str) 
 }
 
 /// Returns the size of the files in a directory and below it.
-fn dir_size(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
+pub(super) fn dir_size(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
     let (mut dirs, mut bytes) = (vec![dir.to_owned()], 0);
     while let Some(dir) = dirs.pop() {
         for path in data_dir::contents(disk, &dir)?.into_iter().map(|name| dir.join(name)) {

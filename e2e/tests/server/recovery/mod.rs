@@ -9,6 +9,7 @@ pub(crate) mod full_disk;
 pub(crate) mod live_copy;
 pub(crate) mod losses;
 pub(crate) mod replacement;
+mod snapshot_space;
 
 use std::fs;
 use std::path::{Path, PathBuf};

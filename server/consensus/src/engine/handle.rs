@@ -22,6 +22,7 @@ use super::propose::Proposals;
 use super::read::Reads;
 use super::{Capabilities, Engine, Engines};
 use crate::error::{Error, FatalReason};
+use crate::handler::snapshot::SnapshotShortage;
 use crate::local::Local;
 use crate::membership::change::Change;
 use crate::membership::convert::stored_membership;
@@ -452,6 +453,16 @@ impl Handle {
     /// Returns a counter of this member's snapshots that their receivers rejected as corrupt.
     pub fn rejected_snapshots(&self) -> watch::Receiver<u64> {
         self.0.local.integrity.rejected_snapshots()
+    }
+
+    /// Changes with each snapshot that the leader offers.
+    pub fn snapshot_shortage(&self) -> watch::Receiver<Option<SnapshotShortage>> {
+        self.0.local.snapshot_shortage.subscribe()
+    }
+
+    /// Returns whether this member can't catch up, because the leader's snapshot doesn't fit on its disk.
+    pub fn lacks_space_for_snapshot(&self) -> bool {
+        self.0.local.snapshot_shortage.borrow().is_some_and(|shortage| shortage.applied == self.applied())
     }
 
     /// Stops this member, because it must not continue with its data.

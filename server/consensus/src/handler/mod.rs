@@ -258,7 +258,15 @@ impl<'a> PeerHandler<'a> {
     where
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
     {
-        Ok(snapshot::start(chunks, self.0.local().store.disk(), dir).await?)
+        let local = self.0.local();
+        let incoming = snapshot::start(chunks, local.store.disk(), dir).await;
+        local.snapshot_shortage.send_replace(match incoming {
+            Err(snapshot::Error::NoSpace { missing_bytes }) => {
+                Some(snapshot::SnapshotShortage { missing_bytes, applied: self.0.applied() })
+            }
+            _ => None,
+        });
+        Ok(incoming?)
     }
 
     /// Receives the rest of a snapshot and installs it.

@@ -53,6 +53,8 @@ pub enum Error {
     Checksum { name: String, offset: u64 },
     #[error("the snapshot ended before all of its files were complete")]
     Incomplete,
+    #[error("the disk lacks {} for the snapshot", format_size(*missing_bytes))]
+    NoSpace { missing_bytes: u64 },
     #[error("the sender stopped")]
     Sender(#[source] Status),
     /// The files were already corrupt on the sender, since every chunk matched its checksum.
@@ -64,6 +66,14 @@ pub enum Error {
     Io(#[from] io::Error),
     #[error("the snapshot's header can't be read")]
     Head(#[from] wire::Error),
+}
+
+/// Why a member has refused the last snapshot.
+#[derive(Debug, Clone, Copy)]
+pub struct SnapshotShortage {
+    pub missing_bytes: u64,
+    /// The member's applied index at that time. A member that gets further needs the snapshot no longer.
+    pub applied: u64,
 }
 
 /// An incoming snapshot whose header has been received.
@@ -102,7 +112,7 @@ impl ReceivedSnapshot {
 }
 
 /// Reads the snapshot header and looks for reusable files of an interrupted transfer. `dir` is the parent of the
-/// staging directories, on the store's disk.
+/// staging directories, on the store's disk. A snapshot that doesn't fit is refused before it fills that disk.
 pub async fn start<S>(mut chunks: S, disk: Arc<dyn Disk>, dir: &Path) -> Result<Incoming<S>, Error>
 where
     S: Stream<Item = Result<peer::SnapshotChunk, Status>> + Unpin,
@@ -114,13 +124,19 @@ where
     };
     check_names(&head.files)?;
     let dir = dir.to_owned();
-    let (head, staging, reused) = blocking(move || {
-        let staging = StagingDir::create_or_resume(disk, &dir, head.source)?;
+    let prepared = blocking(move || {
+        let mut staging = StagingDir::create_or_resume(disk.clone(), &dir, head.source)?;
         let reused = staging.retain_complete(&head.files)?;
-        Ok((head, staging, reused))
-    })
-    .await?;
-    Ok(Incoming { chunks, head, staging, reused_files: reused, started })
+        let needed = (0..).zip(&head.files).filter(|(number, _)| !reused.contains(number));
+        let needed_bytes = needed.map(|(_, file)| file.size).fold(0, u64::saturating_add);
+        if let missing_bytes @ 1.. = needed_bytes.saturating_sub(disk.free_bytes(&dir)?) {
+            disk.remove_dir_all(&staging.release())?;
+            return Ok(Err(Error::NoSpace { missing_bytes }));
+        }
+        Ok(Ok((head, staging, reused)))
+    });
+    let (head, staging, reused_files) = prepared.await??;
+    Ok(Incoming { chunks, head, staging, reused_files, started })
 }
 
 impl<S> Incoming<S>
@@ -454,6 +470,19 @@ mod tests {
         disk.set_full(true);
         clean_up(&disk, dir).unwrap();
         assert!(disk.list(dir).unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn snapshot_that_does_not_fit_is_refused_and_frees_its_earlier_files() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(transfer(dir.path(), vec![head(7), data(0)]).await.1.is_err());
+        let mut huge = head(7);
+        if let Some(Chunk::Head(head)) = &mut huge.chunk {
+            head.files[1].size = u64::MAX;
+        }
+        let refused = start(futures::stream::iter([Ok(huge)]), Arc::new(RealDisk::default()), dir.path()).await;
+        assert!(matches!(refused, Err(Error::NoSpace { .. })));
+        assert!(names(dir.path()).is_empty());
     }
 
     #[tokio::test]

@@ -63,6 +63,10 @@ pub trait Disk: Send + Sync + 'static {
     fn has_free_space(&self, _dir: &Path, _bytes: u64) -> bool {
         true
     }
+    /// Returns how many bytes can be written before a write fails.
+    fn free_bytes(&self, _dir: &Path) -> io::Result<u64> {
+        Ok(u64::MAX)
+    }
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = self.open(path)?;

@@ -134,6 +134,10 @@ impl Disk for RealDisk {
     fn has_free_space(&self, dir: &Path, bytes: u64) -> bool {
         full_disk::has_free_space(dir, bytes)
     }
+
+    fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+        Ok(full_disk::DiskSpace::from_path(dir)?.free)
+    }
 }
 
 struct RealFile {
