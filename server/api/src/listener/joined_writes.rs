@@ -21,8 +21,6 @@ use crate::coop::Pause;
 
 /// Holds four frames of the default size. A client that doesn't read keeps this much memory.
 const MAX_BUFFERED_BYTES: usize = 65 << 10;
-/// A frame of the default maximum size, which more usually follow.
-const LARGE_FRAME_BYTES: usize = 16 << 10;
 /// The runtime polls a connection after each of its streams. So a connection that has sent this recently lets the other
 /// ready tasks run before it sends again. A single response never waits.
 const BURST_GAP: Duration = Duration::from_micros(100);
@@ -124,8 +122,7 @@ impl AsyncWrite for JoinedWrites {
         if !state.is_enabled || bytes > MAX_BUFFERED_BYTES {
             return Pin::new(&mut state.stream).poll_write_vectored(cx, bufs);
         }
-        // A buffer that grows in steps would copy its large frames again.
-        state.buffer.reserve(if bytes < LARGE_FRAME_BYTES { bytes } else { MAX_BUFFERED_BYTES - state.buffer.len() });
+        state.buffer.reserve(bytes);
         bufs.iter().for_each(|buf| state.buffer.extend_from_slice(buf));
         Poll::Ready(Ok(bytes))
     }

@@ -27,20 +27,20 @@ impl RocksBackend {
     pub(super) fn rows_with(
         &self,
         keys: &[RowKey],
-        mut options: ReadOptions,
+        options: ReadOptions,
         check: &SizeCheck<'_>,
     ) -> Result<Vec<Option<Bytes>>, Error> {
-        options.fill_cache(keys.len() <= MAX_CACHED_READ_ROWS);
         self.read_rows(keys, options, is_scattered(keys), check)
     }
 
     pub(super) fn read_rows(
         &self,
         keys: &[RowKey],
-        options: ReadOptions,
+        mut options: ReadOptions,
         by_multi_get: bool,
         check: &SizeCheck<'_>,
     ) -> Result<Vec<Option<Bytes>>, Error> {
+        options.fill_cache(keys.len() <= MAX_CACHED_READ_ROWS);
         let family = self.family(Family::Key)?;
         // Read in storage order, regardless of the order of `keys`. Neighbouring rows share blocks, and the next wanted
         // row is often one iterator step away.

@@ -351,7 +351,7 @@ impl Backend for RocksBackend {
 
     fn cached_rows(&self, keys: &[RowKey]) -> Option<Vec<Bytes>> {
         if keys.len() > 1 && !is_scattered(keys) {
-            return self.rows_with(keys, cached_read_options(), &|_| Ok(())).ok()?.into_iter().collect();
+            return self.read_rows(keys, cached_read_options(), false, &|_| Ok(())).ok()?.into_iter().collect();
         }
         if keys.len() > MAX_CACHED_LOOKUPS {
             return None;
