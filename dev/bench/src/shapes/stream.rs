@@ -12,7 +12,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use prost::Message;
-use prost::encoding::{DecodeContext, decode_key, skip_field};
+use prost::encoding::{WireType, decode_key, decode_varint};
 use quorate_e2e::Error;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
@@ -36,8 +36,9 @@ pub struct Connection {
 pub struct Stream {
     body: Incoming,
     is_json: bool,
-    /// The start of an incomplete message.
-    buffer: Vec<u8>,
+    /// The start of an incomplete line of JSON.
+    line: Vec<u8>,
+    fields: Fields,
     counts: Counts,
 }
 
@@ -66,7 +67,8 @@ impl Connection {
         let body = BodyExt::boxed(StreamBody::new(stream::iter([Ok(requests)]).chain(rest)));
         let (path, kind) = if self.is_json { ("v3/watch", JSON) } else { ("etcdserverpb.Watch/Watch", GRPC) };
         let response = self.client.request(post(&self.endpoint, path, kind, body)?).await.map_err(failed)?;
-        Ok(Stream { body: response.into_body(), is_json: self.is_json, buffer: Vec::new(), counts: Counts::default() })
+        let (line, fields, counts) = Default::default();
+        Ok(Stream { body: response.into_body(), is_json: self.is_json, line, fields, counts })
     }
 }
 
@@ -89,39 +91,75 @@ impl Stream {
             let Some(Ok(data)) = frame.filter(|_| self.counts.canceled == 0) else {
                 return Err(failed(format!("a watch has ended after {:?}", self.counts)));
             };
-            self.buffer.extend_from_slice(&data);
-            let used = match self.is_json {
-                // A search of the whole buffer would make a long line quadratic.
-                true if !data.contains(&b'\n') => 0,
-                true => self.counts.add_lines(&self.buffer)?,
-                false => self.counts.add_messages(&self.buffer).map_err(failed)?,
-            };
-            self.buffer.drain(..used);
+            if !self.is_json {
+                self.fields.read(&data, &mut self.counts).map_err(failed)?;
+                continue;
+            }
+            self.line.extend_from_slice(&data);
+            // A search of the whole line would be quadratic.
+            if data.contains(&b'\n') {
+                let used = self.counts.add_lines(&self.line)?;
+                self.line.drain(..used);
+            }
         }
         Ok(self.counts)
     }
 }
 
-impl Counts {
-    /// Counts the complete messages, and returns their length.
-    fn add_messages(&mut self, all: &[u8]) -> Result<usize, prost::DecodeError> {
-        let mut rest = all;
-        while let Some((header, body)) = rest.split_at_checked(GRPC_HEADER_BYTES)
-            && let Some((mut message, next)) = body.split_at_checked((&header[1..]).get_u32() as usize)
-        {
-            while !message.is_empty() {
-                let (tag, wire_type) = decode_key(&mut message)?;
-                skip_field(wire_type, tag, &mut message, DecodeContext::default())?;
-                self.created += usize::from(tag == CREATED_TAG);
-                self.canceled += usize::from(tag == CANCELED_TAG);
-                self.events += usize::from(tag == EVENTS_TAG);
+/// Finds the fields of gRPC messages as their bytes arrive. A copy of each message would cost the client as much CPU
+/// time as the server needs to send it.
+#[derive(Default)]
+struct Fields {
+    /// The start of a message's header, or of a field's tag and first number.
+    header: Vec<u8>,
+    message_left: usize,
+    tag: u32,
+    field_left: usize,
+}
+
+impl Fields {
+    fn read(&mut self, mut data: &[u8], counts: &mut Counts) -> Result<(), prost::DecodeError> {
+        while !data.is_empty() {
+            if self.field_left > 0 {
+                let skipped = self.field_left.min(data.len());
+                data.advance(skipped);
+                self.field_left -= skipped;
+            } else {
+                self.header.push(data.get_u8());
+                if !self.read_header()? {
+                    continue;
+                }
             }
-            rest = next;
+            if self.field_left == 0 {
+                counts.created += usize::from(self.tag == CREATED_TAG);
+                counts.canceled += usize::from(self.tag == CANCELED_TAG);
+                counts.events += usize::from(self.tag == EVENTS_TAG);
+            }
         }
-        Ok(all.len() - rest.len())
+        Ok(())
     }
 
-    /// The same for JSON, in which keys and values can't contain quotes.
+    /// Returns whether a field has begun.
+    fn read_header(&mut self) -> Result<bool, prost::DecodeError> {
+        let (mut header, is_field) = (&self.header[..], self.message_left > 0);
+        if !is_field && header.len() == GRPC_HEADER_BYTES {
+            self.message_left = (&header[1..]).get_u32() as usize;
+        // The tag takes one byte. The number ends with a byte that lacks the highest bit.
+        } else if is_field && matches!(header, [_, .., 0..0x80]) {
+            let ((tag, wire_type), number) = (decode_key(&mut header)?, decode_varint(&mut header)?);
+            (self.tag, self.field_left) =
+                (tag, if wire_type == WireType::LengthDelimited { number as usize } else { 0 });
+            self.message_left -= self.header.len() + self.field_left;
+        } else {
+            return Ok(false);
+        }
+        self.header.clear();
+        Ok(is_field)
+    }
+}
+
+impl Counts {
+    /// Counts the complete lines of JSON, in which keys and values can't contain quotes. Returns their length.
     fn add_lines(&mut self, all: &[u8]) -> Result<usize, Error> {
         let text = str::from_utf8(all).map_err(failed)?;
         let lines = &text[..text.rfind('\n').map_or(0, |end| end + 1)];
@@ -137,17 +175,23 @@ impl Counts {
 #[cfg(test)]
 mod tests {
     use quorate_proto::etcdserverpb::WatchResponse;
+    use quorate_proto::mvccpb::{Event, KeyValue};
 
     use super::*;
 
     #[test]
-    fn only_complete_messages_are_counted() {
-        let events = WatchResponse { events: vec![Default::default(); 2], ..Default::default() };
+    fn only_complete_events_are_counted() {
+        let kv = KeyValue { value: vec![0; 200].into(), ..Default::default() };
+        let events =
+            WatchResponse { events: vec![Event { kv: Some(kv), ..Default::default() }; 2], ..Default::default() };
         let [created, events] =
             [WatchResponse { created: true, ..Default::default() }, events].map(|one| framed(&one.encode_to_vec()));
         let (mut grpc, mut json) = (Counts::default(), Counts::default());
-        let used = grpc.add_messages(&[&created, &events, &events[..7]].concat()).unwrap();
-        assert_eq!((used, grpc), (created.len() + events.len(), Counts { created: 1, canceled: 0, events: 2 }));
+        let mut fields = Fields::default();
+        for data in [&created, &events, &events[..100]].concat().chunks(3) {
+            fields.read(data, &mut grpc).unwrap();
+        }
+        assert_eq!(grpc, Counts { created: 1, canceled: 0, events: 2 });
         json.add_lines(b"{\"created\":true}\n[{\"kv\":{},\"prev_kv\":{}},{\"kv\":{}}]\n[{\"kv\":").unwrap();
         assert_eq!(json, grpc);
     }
