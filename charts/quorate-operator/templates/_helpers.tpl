@@ -142,3 +142,14 @@ runbook_url: {{ . }}/{{ $page }}
 {{- define "operator.lease" -}}
 quorate-operator{{ with .Values.watchNamespace }}-{{ . }}{{ end }}
 {{- end -}}
+
+{{- /*
+Non-empty if a setting for cluster-scoped objects is on. Takes a list of the root context and the setting. With `auto`,
+an installation for one namespace omits them, because it may lack the permission to create them.
+*/ -}}
+{{- define "operator.clusterScoped" -}}
+{{- $values := (first .).Values -}}
+{{- if eq (toString (last .)) "auto" -}}
+{{- if and $values.rbac.create (not $values.watchNamespace) -}}yes{{- end -}}
+{{- else if last . -}}yes{{- end -}}
+{{- end -}}

@@ -1,9 +1,4 @@
-{{- /* An installation for one namespace may lack the permission to create cluster-scoped objects. */}}
-{{- $enabled := ternary .Values.admissionPolicy "auto" (hasKey .Values "admissionPolicy") }}
-{{- if eq (toString $enabled) "auto" }}
-{{- $enabled = and .Values.rbac.create (not .Values.watchNamespace) }}
-{{- end }}
-{{- if $enabled }}
+{{- if include "operator.clusterScoped" (list . (ternary .Values.admissionPolicy "auto" (hasKey .Values "admissionPolicy"))) }}
 {{- $name := printf "%s.%s" (include "operator.name" .) .Release.Namespace }}
 # A foreground deletion stops the pods before the operator can remove their members, and the old members may need their
 # votes. A CRD's validation rules don't run for deletions.

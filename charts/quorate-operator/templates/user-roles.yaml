@@ -1,9 +1,4 @@
-{{- /* An installation for one namespace may lack the permission to create ClusterRoles. */}}
-{{- $aggregate := dig "aggregate" "auto" .Values.rbac }}
-{{- if eq (toString $aggregate) "auto" }}
-{{- $aggregate = and .Values.rbac.create (not .Values.watchNamespace) }}
-{{- end }}
-{{- if $aggregate }}
+{{- if include "operator.clusterScoped" (list . (dig "aggregate" "auto" .Values.rbac)) }}
 {{- $kinds := list "etcdclusters" "etcdbackups" "etcdbackupschedules" "etcdrestores" "etcdusers" }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

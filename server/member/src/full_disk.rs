@@ -194,6 +194,15 @@ mod tests {
         assert!(reserve.metadata().unwrap().len() > 0, "an unfinished reserve is completed");
     }
 
+    #[test]
+    fn full_disk_stays_full_while_a_compaction_needs_its_free_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disks = DiskMonitor::new(dir.path(), dir.path(), &dir.path().join("wal"), dir.path().join("reserve"));
+        disks.is_full = true;
+        assert!(disks.check(|| CompactionSpace { temporary_bytes: 0, pending_bytes: 1 << 61 }).unwrap().is_full);
+        assert!(!disks.check(CompactionSpace::default).unwrap().is_full);
+    }
+
     const MIB: u64 = 1 << 20;
     /// Size of the SST file from one memtable flush. Two more flushes may follow.
     const SST_BYTES: u64 = 16 * MIB;

@@ -1,5 +1,6 @@
 //! Tests the charts, upgrades, and the tools that users run beside the operator.
 
+pub(crate) mod admission;
 pub(crate) mod bitnami;
 pub(crate) mod chart;
 pub(crate) mod etcd_backups;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command};
 
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::client::ctl::Ctl;
@@ -12,6 +12,7 @@ use quorate_e2e::environment::link::Link;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Check};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::cli::{Fixture, RECIPIENT, WAIT_TIMEOUT, put, start_member, target_flags, unstarted};
 use super::undo::endpoints;
@@ -21,8 +22,22 @@ const NO_UMASK: [&str; 2] = ["-c", r#"umask 0 && exec "$0" "$@""#];
 
 /// Returns the path and everything below it.
 fn tree(path: &Path) -> Vec<PathBuf> {
-    let below = path.read_dir().into_iter().flatten().flatten().flat_map(|entry| tree(&entry.path()));
-    below.chain([path.to_owned()]).collect()
+    let entries = path.is_dir().then(|| path.read_dir().unwrap()).into_iter().flatten();
+    entries.flat_map(|entry| tree(&entry.unwrap().path())).chain([path.to_owned()]).collect()
+}
+
+/// Returns the size of the files below a directory that another process is changing.
+fn size(dir: &Path) -> u64 {
+    let bytes = |path: PathBuf| if path.is_dir() { size(&path) } else { path.metadata().map_or(0, |file| file.len()) };
+    dir.read_dir().into_iter().flatten().flatten().map(|entry| bytes(entry.path())).sum()
+}
+
+/// Signals a process and its children, as systemd does when it stops a unit.
+fn terminate_with_children(process: &Child) {
+    let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", process.id())).unwrap();
+    let children = children.split_whitespace().map(|child| Pid::from_raw(child.parse().unwrap()).unwrap());
+    // Each may have finished.
+    children.chain([Pid::from_child(process)]).for_each(|pid| _ = kill_process(pid, Signal::TERM));
 }
 
 fn modes(path: &Path) -> BTreeSet<u32> {
@@ -111,25 +126,25 @@ async fn killed_native_restore_and_killed_repair_leave_no_data() {
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
     ctl.run(&["snapshot", "save", &snapshot]).await.unwrap().success().unwrap();
     cluster.member(0).kill().unwrap();
-    let out_bytes = || -> u64 {
-        let files = tree(out.as_ref()).into_iter().filter_map(|path| path.metadata().ok());
-        files.filter(|file| file.is_file()).map(|file| file.len()).sum()
-    };
-    for arguments in [
-        ["snapshot", "restore", &snapshot, "--native-format", "--data-dir", &out].as_slice(),
-        &["repair", "--data-dir", &data_dir, "--output-dir", &out],
-    ] {
+    let out_bytes = || size(out.as_ref());
+    let restore = ["snapshot", "restore", &snapshot, "--native-format", "--data-dir", &out];
+    let repair = ["repair", "--data-dir", &data_dir, "--output-dir", &out];
+    for (arguments, stops_unit) in [(&restore[..], false), (&repair, false), (&restore, true)] {
         // The command may finish before the signal arrives.
         while !fixture.path("out/member.restoring").exists() {
             let mut child = Command::new(Flavour::Quorate.etcdutl().unwrap()).args(arguments).spawn().unwrap();
             while out_bytes() < 1 << 20 {
                 assert!(child.try_wait().unwrap().is_none_or(|status| status.success()), "{arguments:?}");
             }
-            child.kill().and_then(|()| child.wait()).unwrap();
+            match child.try_wait().unwrap() {
+                None if stops_unit => terminate_with_children(&child),
+                _ => child.kill().unwrap(),
+            }
+            child.wait().unwrap();
             let _ = std::fs::remove_dir_all(fixture.path("out/member"));
         }
         wait::until("the removal of the data", WAIT_TIMEOUT, async || {
-            Ok(if out_bytes() < 100 { Check::Ready(()) } else { Check::Pending(format!("{:?}", tree(out.as_ref()))) })
+            Ok(if out_bytes() < 100 { Check::Ready(()) } else { Check::Pending(format!("{} bytes", out_bytes())) })
         })
         .await
         .unwrap();
@@ -137,6 +152,21 @@ async fn killed_native_restore_and_killed_repair_leave_no_data() {
         assert!(out_bytes() > 64 << 20, "{arguments:?}");
         std::fs::remove_dir_all(&out).unwrap();
     }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn native_restore_works_without_proc() {
+    let (cluster, fixture) = (start_member().await, Fixture::new());
+    let [etcdutl, snapshot, out] = [Flavour::Quorate.etcdutl().unwrap(), fixture.path("saved.db"), fixture.path("out")]
+        .map(|path| path.display().to_string());
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    ctl.run(&["snapshot", "save", &snapshot]).await.unwrap().success().unwrap();
+    let without_proc = ["--mount", "sh", "-c", r#"mount -t tmpfs none /proc && exec "$0" "$@""#];
+    let restore = [&etcdutl, "snapshot", "restore", &snapshot, "--native-format", "--data-dir", &out];
+    let output = Ctl::new("unshare".into()).run(&[&without_proc[..], &restore].concat()).await.unwrap();
+    assert!(output.code == 0 && output.stderr.contains("files will remain"), "{output:?}");
+    assert!(fixture.path("out/member/store").exists());
 }
 
 #[tokio::test]

@@ -350,18 +350,18 @@ impl Member {
     /// reach its quota. The latter also raises the NOSPACE alarm. If history is in the way, waits for its compaction.
     pub async fn check_quota(&self, cost_bytes: usize) -> Result<(), Status> {
         let (full_for, is_filling) = (|| self.0.raft.refuses_growth_for(), || self.0.raft.delays_growth());
-        let disks_are_full = cost_bytes > 0 && quota::disks_stay_full(full_for, is_filling).await;
-        let size = match self.compaction_gate().filter(|_| cost_bytes > 0) {
-            Some(gate) => {
-                let admitted = gate.admit(&self.0.store, cost_bytes as u64, self.0.raft.request_timeout()).await;
-                admitted.map_err(|SpaceNotFreed| status::raft(consensus::Error::Timeout))?
+        let size = async {
+            match self.compaction_gate() {
+                Some(gate) => gate.admit(&self.0.store, cost_bytes as u64, self.0.raft.request_timeout()).await,
+                None => Ok(self.0.store.size().total.unsigned_abs()),
             }
-            None => self.0.store.size().total.unsigned_abs(),
         };
-        let quota_bytes = match quota::check(cost_bytes, disks_are_full, size, self.0.limits.quota_bytes) {
+        let disks = quota::disks_stay_full(full_for, is_filling);
+        let checked = quota::check(cost_bytes, disks, size, self.0.limits.quota_bytes).await;
+        let (size, quota_bytes) = match checked.map_err(|SpaceNotFreed| status::raft(consensus::Error::Timeout))? {
             None => return Ok(()),
             Some(NoSpace::DisksFull) => return Err(status::no_space()),
-            Some(NoSpace::Quota(quota_bytes)) => quota_bytes,
+            Some(NoSpace::Quota { size_bytes, quota_bytes }) => (size_bytes, quota_bytes),
         };
         let alarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate as i32,

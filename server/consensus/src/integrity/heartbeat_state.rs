@@ -22,7 +22,6 @@ pub struct HeartbeatState {
     reports: Mutex<HeartbeatReports>,
     /// Since when the cluster refuses growth, as far as callers have asked. The disk monitor does several times a second.
     refuses_since: Mutex<Option<Instant>>,
-    own_delay: Mutex<GrowthDelay>,
     /// Counts store checksum mismatches on any member, including this one.
     checksum_mismatches: watch::Sender<u64>,
 }
@@ -37,6 +36,7 @@ pub struct HeartbeatReports {
     full: HashSet<u64>,
     /// Whether the leader reported that most disks are full, so that writes that grow the store are rejected.
     leader_refuses_growth: bool,
+    own_delay: GrowthDelay,
     /// The peers whose last heartbeat or response has asked to delay such writes, and when they first did. The time
     /// ends the delay for a peer that has died.
     delaying: BTreeMap<u64, Instant>,
@@ -76,7 +76,7 @@ impl HeartbeatReports {
         if self.leader != status.leader {
             // Reset the comparison results, because they are relative to the previous leader.
             let full = std::mem::take(&mut self.full);
-            *self = Self { leader: status.leader, full, ..Self::new(self.own_id) };
+            *self = Self { leader: status.leader, full, own_delay: self.own_delay, ..Self::new(self.own_id) };
         }
         self.voters = status.members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
         self.applied.retain(|id, _| self.voters.contains(id));
@@ -86,6 +86,11 @@ impl HeartbeatReports {
     /// Returns whether writes that grow the store are rejected, because no quorum of voters has free disk space.
     fn refuses_growth(&self) -> bool {
         if self.leader == self.own_id { self.are_most_disks_full() } else { self.leader_refuses_growth }
+    }
+
+    fn delays_growth(&self, now: Instant) -> bool {
+        let is_asking = |(id, since): (&u64, &Instant)| self.voters.contains(id) && now < *since + MAX_DELAY;
+        self.delaying.iter().any(is_asking) || self.own_delay.is_active(now)
     }
 
     fn set_delaying(&mut self, member: u64, asks: bool, now: Instant) {
@@ -135,14 +140,14 @@ impl HeartbeatState {
     pub fn new(own_id: u64, store: Store, last_index: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let reports = Mutex::new(HeartbeatReports::new(own_id));
         let (last_index, refuses_since) = (Box::new(last_index), Mutex::default());
-        let (own_delay, checksum_mismatches) = (Mutex::default(), watch::Sender::new(0));
-        Self { own_id, store, last_index, reports, refuses_since, own_delay, checksum_mismatches }
+        Self { own_id, store, last_index, reports, refuses_since, checksum_mismatches: watch::Sender::new(0) }
     }
 
     /// Records whether this member's own disk is full.
     pub fn set_disk_full(&self, is_full: bool) {
-        self.reports.lock().set_disk_full(self.own_id, is_full);
-        self.own_delay.lock().record(is_full, Instant::now());
+        let mut reports = self.reports.lock();
+        reports.set_disk_full(self.own_id, is_full);
+        reports.own_delay.record(is_full, Instant::now());
     }
 
     /// Replaces the heartbeats: a follower derives its leader's decision from the peers' own reports.
@@ -180,18 +185,11 @@ impl HeartbeatState {
 
     /// Returns whether writes that grow the data should wait, because a voter's disk has just become full.
     pub fn delays_growth(&self) -> bool {
-        let reports = self.reports.lock();
-        let is_asking = |(id, since): (&u64, &Instant)| reports.voters.contains(id) && since.elapsed() < MAX_DELAY;
-        reports.delaying.iter().any(is_asking) || reports.full.contains(&self.own_id) && self.asks_for_delay()
-    }
-
-    fn asks_for_delay(&self) -> bool {
-        self.own_delay.lock().is_active(Instant::now())
+        self.reports.lock().delays_growth(Instant::now())
     }
 
     /// Builds the leader's heartbeat payload for the follower `target`.
     pub fn request_for(&self, target: u64) -> peer::Beat {
-        let delays_growth = self.delays_growth();
         let mut reports = self.reports.lock();
         let is_over = |(since, _): &(Instant, Checksum)| since.elapsed() > CHECKSUM_ROUND;
         if reports.checksum_round.as_ref().is_none_or(is_over) {
@@ -202,7 +200,7 @@ impl HeartbeatState {
         }
         peer::Beat {
             refuses_growth: reports.refuses_growth(),
-            delays_growth,
+            delays_growth: reports.delays_growth(Instant::now()),
             sum: reports.checksum_round.map(|(_, sum)| to_wire(sum)),
             differs: reports.mismatched.contains(&target),
             lacks_committed: reports.ahead.contains(&target),
@@ -223,7 +221,7 @@ impl HeartbeatState {
             disk_is_full: reports.full.contains(&self.own_id),
             sum: own.map(to_wire),
             applied: self.store.applied().index,
-            asks_for_delay: self.asks_for_delay(),
+            asks_for_delay: reports.own_delay.is_active(Instant::now()),
         }
     }
 
@@ -310,7 +308,7 @@ mod tests {
             [&leader, &second].map(HeartbeatState::delays_growth)
         };
         let fill = |member: &HeartbeatState| {
-            *member.own_delay.lock() = GrowthDelay::ReadyFrom(Instant::now());
+            member.reports.lock().own_delay = GrowthDelay::ReadyFrom(Instant::now());
             member.set_disk_full(true);
         };
         // As after a leader change, this leader hasn't seen that disk fill up.

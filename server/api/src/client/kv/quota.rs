@@ -19,8 +19,8 @@ const RECLAIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub enum NoSpace {
     /// A majority of members have a full disk.
     DisksFull,
-    /// The database would reach this quota in bytes.
-    Quota(u64),
+    /// The database would reach its quota.
+    Quota { size_bytes: u64, quota_bytes: u64 },
 }
 
 /// Returns whether most disks are still full once the members have had time to reclaim space. They purge their WAL when
@@ -39,15 +39,22 @@ pub async fn disks_stay_full(full_for: impl Fn() -> Option<Duration>, is_filling
 }
 
 /// Returns why a request that adds `cost_bytes` doesn't fit, or `None` if it does. A zero-cost request always fits, so
-/// that deletes can free space.
-pub fn check(cost_bytes: usize, disks_are_full: bool, size_bytes: u64, quota_bytes: Option<u64>) -> Option<NoSpace> {
+/// that deletes can free space. The size is read last, because it may change while the request waits for the disks.
+pub async fn check<E>(
+    cost_bytes: usize,
+    disks_stay_full: impl Future<Output = bool>,
+    size_bytes: impl Future<Output = Result<u64, E>>,
+    quota_bytes: Option<u64>,
+) -> Result<Option<NoSpace>, E> {
     if cost_bytes == 0 {
-        return None;
+        return Ok(None);
     }
+    let (disks_are_full, size_bytes) = (disks_stay_full.await, size_bytes.await?);
     if disks_are_full {
-        return Some(NoSpace::DisksFull);
+        return Ok(Some(NoSpace::DisksFull));
     }
-    quota_bytes.filter(|quota| size_bytes + cost_bytes as u64 >= *quota).map(NoSpace::Quota)
+    let reached = quota_bytes.filter(|quota| size_bytes + cost_bytes as u64 >= *quota);
+    Ok(reached.map(|quota_bytes| NoSpace::Quota { size_bytes, quota_bytes }))
 }
 
 /// Logs that the database has reached its quota, as etcd does.
@@ -83,10 +90,31 @@ fn branch(ops: &[pb::RequestOp]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use futures::FutureExt;
     use quorate_telemetry::capture;
 
     use super::*;
     use crate::status;
+
+    fn check(cost_bytes: usize, disks_are_full: bool, size_bytes: u64, quota_bytes: Option<u64>) -> Option<NoSpace> {
+        let checked = super::check::<()>(cost_bytes, ready(disks_are_full), ready(Ok(size_bytes)), quota_bytes);
+        checked.now_or_never().unwrap().unwrap()
+    }
+
+    #[tokio::test]
+    async fn write_that_has_waited_for_the_disks_is_checked_against_the_size_after_that() {
+        let size_bytes = Cell::new(0);
+        let wait = async {
+            tokio::task::yield_now().await;
+            size_bytes.set(100);
+            false
+        };
+        let refusal = super::check::<()>(1, wait, async { Ok(size_bytes.get()) }, Some(100)).await;
+        assert_eq!(refusal, Ok(Some(NoSpace::Quota { size_bytes: 100, quota_bytes: 100 })));
+    }
 
     #[test]
     fn delete_only_txn_is_accepted_when_out_of_space() {
@@ -113,7 +141,7 @@ mod tests {
     #[test]
     fn write_is_rejected_at_quota_or_when_disks_are_full() {
         assert_eq!(check(9, false, 90, Some(100)), None);
-        assert_eq!(check(10, false, 90, Some(100)), Some(NoSpace::Quota(100)));
+        assert_eq!(check(10, false, 90, Some(100)), Some(NoSpace::Quota { size_bytes: 90, quota_bytes: 100 }));
         assert_eq!(check(10, false, 90, None), None);
         assert_eq!(check(1, true, 0, None), Some(NoSpace::DisksFull));
     }
