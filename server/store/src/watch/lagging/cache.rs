@@ -1,7 +1,7 @@
 //! The pages of history that were read last. After an outage, many clients resume the same watch from about the same
 //! revision, and only the first of them reads the store.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -17,10 +17,10 @@ pub(in crate::watch) struct PageCache(Mutex<Pages>);
 
 #[derive(Debug, Default)]
 struct Pages {
-    /// Oldest first.
-    by_query: HashMap<Query, VecDeque<Arc<Cached>>>,
-    /// The query of each page, oldest first.
-    order: VecDeque<Query>,
+    /// By their first revision. None lies within another, so only the last one before a revision needs a look.
+    by_query: HashMap<Query, BTreeMap<i64, Arc<Cached>>>,
+    /// All pages that count in `bytes`, oldest first.
+    order: VecDeque<(Query, Arc<Cached>)>,
     bytes: usize,
     limit_bytes: usize,
 }
@@ -61,7 +61,8 @@ impl PageCache {
 
     fn find(&self, query: &Query, revision: i64) -> Option<Arc<Cached>> {
         let pages = self.0.lock();
-        pages.by_query.get(query)?.iter().rev().find(|page| (page.from..=page.through).contains(&revision)).cloned()
+        let (_, page) = pages.by_query.get(query)?.range(..=revision).next_back()?;
+        (page.through >= revision).then(|| page.clone())
     }
 
     /// Keeps a page of whole revisions that was read from revision `from` on.
@@ -70,8 +71,15 @@ impl PageCache {
         let bytes = PAGE_OVERHEAD_BYTES + key.len() + range_end.len() + page.bytes;
         let cached = Arc::new(Cached { from, through: page.through, events: page.events.clone(), bytes });
         let mut pages = self.0.lock();
-        pages.by_query.entry(query.clone()).or_default().push_back(cached);
-        pages.order.push_back(query.clone());
+        let known = pages.by_query.entry(query.clone()).or_default();
+        if known.range(..=from).next_back().is_some_and(|(_, earlier)| earlier.through >= page.through) {
+            return;
+        }
+        while let Some((&within, _)) = known.range(from..).next().filter(|(_, later)| later.through <= page.through) {
+            known.remove(&within);
+        }
+        known.insert(from, cached.clone());
+        pages.order.push_back((query.clone(), cached));
         pages.bytes += bytes;
         pages.shrink();
     }
@@ -96,13 +104,50 @@ impl PageCache {
 impl Pages {
     fn shrink(&mut self) {
         while self.bytes > self.limit_bytes
-            && let Some(query) = self.order.pop_front()
-            && let Some(pages) = self.by_query.get_mut(&query)
+            && let Some((query, oldest)) = self.order.pop_front()
         {
-            self.bytes -= pages.pop_front().map_or(0, |page| page.bytes);
+            self.bytes -= oldest.bytes;
+            let Some(pages) = self.by_query.get_mut(&query) else { continue };
+            // A longer page may have taken its place.
+            if pages.get(&oldest.from).is_some_and(|page| Arc::ptr_eq(page, &oldest)) {
+                pages.remove(&oldest.from);
+            }
             if pages.is_empty() {
                 self.by_query.remove(&query);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+    use crate::watch::{Filters, Range};
+
+    #[test]
+    fn overlapping_pages_are_all_found_and_all_evicted() {
+        let query = Query { range: Range::Key("key".into()), filters: Filters::default(), prev_kv: false };
+        let mut random = StdRng::seed_from_u64(0);
+        for _ in 0..100 {
+            let (cache, mut is_known) = (PageCache::new(usize::MAX), [false; 101]);
+            for _ in 0..20 {
+                let from = random.random_range(1..80);
+                let through = from + random.random_range(0..20);
+                cache.insert(&query, from as i64, &Page { through: through as i64, ..Page::default() });
+                is_known[from..=through].fill(true);
+            }
+            for from in 1..100 {
+                let known = is_known[from..].iter().take_while(|is_known| **is_known).count();
+                let through = cache.get(&query, from as i64, 100, 1).map(|page| page.through as usize);
+                assert_eq!(through, (known > 0).then_some(from + known - 1));
+            }
+            let pages = &mut *cache.0.lock();
+            pages.limit_bytes = 0;
+            pages.shrink();
+            assert!(pages.by_query.is_empty() && pages.bytes == 0);
         }
     }
 }

@@ -172,18 +172,30 @@ impl Cursor {
         Ok(batches)
     }
 
-    /// Needs no thread if the cache has all pages.
+    /// Returns the pages of the first jobs. A page that ends within a revision comes alone.
     fn read_pages(&self, queue: &Queue, jobs: &Arc<[Job]>, step_bytes: usize) -> Task<Vec<Page>> {
-        let within_revision_bytes = step_bytes.max(self.hub.unshared_bytes());
-        let limit = Limit { between_revisions_bytes: step_bytes, within_revision_bytes };
-        let (hub, all) = (self.hub.clone(), Arc::clone(jobs));
-        let cached = move || first_pages(&all, limit, |job, limit| job.cached(&hub, limit).ok_or(())).ok();
         let (hub, history, all) = (self.hub.clone(), Arc::clone(&self.history), Arc::clone(jobs));
-        queue.run_unless(cached, move || {
-            first_pages(&all, limit, |job, limit| match job.is_compacted(history.compact_revision()) {
-                true => Ok(Page::default()),
-                false => job.read_shared(&hub, &*history, limit),
-            })
+        let within_revision_bytes = step_bytes.max(self.hub.unshared_bytes());
+        queue.run(move || {
+            let (mut pages, mut left_bytes) = (Vec::new(), step_bytes);
+            for job in all.iter() {
+                let limit = Limit { between_revisions_bytes: left_bytes, within_revision_bytes };
+                let page = match job.is_compacted(history.compact_revision()) {
+                    true => Page::default(),
+                    false => job.read_shared(&hub, &*history, limit)?,
+                };
+                if page.rest.is_some() {
+                    return Ok(if pages.is_empty() { vec![page] } else { pages });
+                }
+                left_bytes = left_bytes.saturating_sub(JOB_BYTES + page.bytes);
+                // The next watcher would get a small page, at the cost of a whole read.
+                let is_full = left_bytes == 0 || page.through < job.to && !page.events.is_empty();
+                pages.push(page);
+                if is_full {
+                    break;
+                }
+            }
+            Ok(pages)
         })
     }
 
@@ -239,27 +251,4 @@ impl Cursor {
         self.remove(watch_id);
         WatchBatch::Compacted { watch_id, compact_revision }
     }
-}
-
-/// Returns the pages of the first jobs, which share `limit`. A page that ends within a revision comes alone.
-fn first_pages<E>(
-    jobs: &[Job],
-    mut limit: Limit,
-    read: impl Fn(&Job, Limit) -> Result<Page, E>,
-) -> Result<Vec<Page>, E> {
-    let mut pages = Vec::new();
-    for job in jobs {
-        let page = read(job, limit)?;
-        if page.rest.is_some() {
-            return Ok(if pages.is_empty() { vec![page] } else { pages });
-        }
-        limit.between_revisions_bytes = limit.between_revisions_bytes.saturating_sub(JOB_BYTES + page.bytes);
-        // The next watcher would get a small page, at the cost of a whole read.
-        let is_full = limit.between_revisions_bytes == 0 || page.through < job.to && !page.events.is_empty();
-        pages.push(page);
-        if is_full {
-            break;
-        }
-    }
-    Ok(pages)
 }

@@ -43,23 +43,16 @@ impl Job {
         self.frame.is_none() && self.from.main < compact_revision
     }
 
-    /// The cache has only whole revisions of history.
-    fn is_cacheable(&self) -> bool {
-        self.frame.is_none() && self.from.sub == 0
-    }
-
-    pub(super) fn cached(&self, hub: &Hub, limit: Limit) -> Option<Page> {
-        let get = || hub.cache().get(&self.query, self.from.main, self.to, limit.between_revisions_bytes);
-        self.is_cacheable().then(get).flatten()
-    }
-
     /// Like [`Job::read`], but shares the pages of history with other watchers.
     pub(super) fn read_shared(&self, hub: &Hub, history: &dyn History, limit: Limit) -> Result<Page, Error> {
-        if let Some(page) = self.cached(hub, limit) {
+        if self.frame.is_some() || self.from.sub > 0 {
+            return self.read(history, limit);
+        }
+        if let Some(page) = hub.cache().get(&self.query, self.from.main, self.to, limit.between_revisions_bytes) {
             return Ok(page);
         }
         let page = self.read(history, limit)?;
-        if self.is_cacheable() && page.rest.is_none() && !self.is_compacted(history.compact_revision()) {
+        if page.rest.is_none() && !self.is_compacted(history.compact_revision()) {
             hub.cache().insert(&self.query, self.from.main, &page);
         }
         Ok(page)
