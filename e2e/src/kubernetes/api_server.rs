@@ -107,7 +107,8 @@ impl ApiServer {
         self.server.check_running()
     }
 
-    /// Sends a request and returns the status code and body. A body that isn't JSON is returned as a string.
+    /// Sends a request and returns the status code and body. A string stands for a body that isn't JSON: YAML in a
+    /// request, and any text in a response.
     pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<(u16, Value), Error> {
         let what = format!("{method} {path}");
         let exchange = async {
@@ -148,13 +149,16 @@ impl ApiServer {
     async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response<Incoming>, Error> {
         let what = format!("{method} {path}");
         let failed = |error: String| Error::Unexpected { what: what.clone(), detail: error };
-        let bytes = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let (content_type, bytes) = match body {
+            Some(Value::String(manifest)) => ("application/yaml", manifest.clone()),
+            _ => ("application/json", body.map(Value::to_string).unwrap_or_default()),
+        };
         let request = Request::builder()
             .method(method)
             .uri(format!("https://127.0.0.1:{}{path}", self.port.number()))
             .header("authorization", format!("Bearer {TOKEN}"))
-            .header("content-type", "application/json")
-            .body(Full::new(bytes))
+            .header("content-type", content_type)
+            .body(Full::new(bytes.into()))
             .map_err(|error| failed(error.to_string()))?;
         self.http.request(request).await.map_err(|error| failed(format!("{error:?}")))
     }

@@ -12,6 +12,9 @@ use tokio::time::Instant;
 use super::decision::GRACE_BEFORE_REPLACEMENT;
 use super::quarantine::dir_size;
 
+/// A new member first allocates a spare WAL segment and the reserve file, for which this one may have had no space.
+const NEW_MEMBER_BYTES: u64 = 100 << 20;
+
 pub const NO_SPACE: &str = "there is no space left for the leader's snapshot beside the outdated store of this member";
 
 pub fn stopped_by_policy() -> String {
@@ -62,7 +65,7 @@ fn is_store_in_the_way(data_dir: &DataDir, missing_bytes: u64) -> io::Result<boo
         tracing::warn!("a snapshot needs space: deleted the old data that was kept when this member was replaced");
         return Ok(false);
     }
-    Ok(dir_size(data_dir.disk(), &data_dir.store())? >= missing_bytes)
+    Ok(dir_size(data_dir.disk(), &data_dir.store())? >= missing_bytes.saturating_add(NEW_MEMBER_BYTES))
 }
 
 #[cfg(test)]
@@ -74,12 +77,12 @@ mod tests {
 
     use super::*;
 
-    /// A member with a store of 100 bytes refuses a snapshot each second. Returns the second of its replacement.
+    /// A member whose store would free 100 bytes for a snapshot refuses one each second. Returns when it is replaced.
     async fn replaced_after(refusal: impl Fn(u64) -> (u64, u64)) -> Option<u64> {
         let data_dir = DataDir::open_on(Arc::new(MemoryDisk::default()), "/data".as_ref()).unwrap();
         let (disk, former) = (data_dir.disk(), data_dir.root().join("former-a"));
         [&former, &data_dir.store()].into_iter().for_each(|dir| disk.create_dir(dir).unwrap());
-        disk.write(&data_dir.store().join("1.sst"), &[0; 100]).unwrap();
+        disk.write(&data_dir.store().join("1.sst"), &vec![0; NEW_MEMBER_BYTES as usize + 100]).unwrap();
         let (sender, receiver) = watch::channel(None);
         let mut monitor = ShortageMonitor::new(receiver, data_dir.clone());
         for second in 0..200 {

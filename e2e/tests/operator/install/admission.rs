@@ -1,12 +1,13 @@
 //! Tests the chart's admission policy on a kube-apiserver without controllers.
 
 use hyper::Method;
+use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::kubernetes::api_server::ApiServer;
 use quorate_e2e::kubernetes::operator_env::CONVERGE_TIMEOUT;
 use quorate_e2e::wait::{self, Check};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::chart::template;
 use super::etcd_values::object;
@@ -19,7 +20,7 @@ async fn is_refused(
     namespace: &str,
     finalizers: &[&str],
     policy: Option<&str>,
-) -> Result<bool, quorate_e2e::Error> {
+) -> Result<bool, Error> {
     let path = format!("/apis/quorate.io/v1alpha1/namespaces/{namespace}/etcdclusters");
     let metadata = json!({"generateName": "a-", "finalizers": finalizers});
     let cluster = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster", "metadata": metadata, "spec": {}});
@@ -45,8 +46,7 @@ async fn policy_refuses_only_foreground_deletions_of_joined_clusters_in_the_watc
             object(&rendered, "ValidatingAdmissionPolicyBinding"),
         ),
     ] {
-        let manifest: Value = serde_saphyr::from_str(yaml).unwrap();
-        api.expect(Method::POST, &format!("/apis/{path}"), Some(&manifest)).await.unwrap();
+        api.expect(Method::POST, &format!("/apis/{path}"), Some(&yaml.into())).await.unwrap();
     }
     wait::until("the policy", CONVERGE_TIMEOUT, async || {
         Ok(match is_refused(&api, "default", &[JOINED], Some("Foreground")).await {

@@ -53,7 +53,7 @@ pub enum Error {
     Checksum { name: String, offset: u64 },
     #[error("the snapshot ended before all of its files were complete")]
     Incomplete,
-    #[error("the disk lacks {} for the snapshot", format_size(*missing_bytes))]
+    #[error("the disk lacks at least {} for the snapshot", format_size(*missing_bytes))]
     NoSpace { missing_bytes: u64 },
     #[error("the sender stopped")]
     Sender(#[source] Status),
