@@ -46,7 +46,7 @@ impl ShortageMonitor {
             let data_dir = self.data_dir.clone();
             match threads::spawn_blocking(move || is_store_in_the_way(&data_dir, missing_bytes)).await {
                 Ok(Ok(true)) => {
-                    self.stuck = self.stuck.filter(|(at, _)| *at == applied).or(Some((applied, Instant::now())))
+                    self.stuck = self.stuck.filter(|(at, _)| *at == applied).or(Some((applied, Instant::now())));
                 }
                 Ok(Err(error)) => tracing::warn!(%error, "failed to make space for a snapshot"),
                 Ok(Ok(false)) | Err(_) => self.stuck = None,
