@@ -45,11 +45,12 @@ pub use engine::handle::Handle;
 pub use engine::{Capabilities, Engine};
 pub use error::{Error, FatalReason, Remedy, StartError};
 pub use handler::snapshot::{
-    Error as SnapshotError, SnapshotShortage, clean_up as clean_up_snapshots, is_incoming as is_incoming_snapshot,
+    Error as SnapshotError, clean_up as clean_up_snapshots, is_incoming as is_incoming_snapshot,
 };
 pub use handler::{PeerError, PeerHandler};
 pub use headers::*;
 pub use integrity::acknowledged::Acknowledged;
+pub use local::SnapshotShortage;
 pub use membership::Member;
 pub use membership::change::{Change, Refusal as ChangeRefusal, Replacement};
 pub use membership::convert::{Error as MembershipError, entry as membership_entry, members as members_of};

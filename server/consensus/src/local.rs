@@ -11,7 +11,6 @@ use quorate_wal::Wal;
 use tokio::sync::watch;
 
 use crate::error::{Error, FatalReason};
-use crate::handler::snapshot::SnapshotShortage;
 use crate::integrity::heartbeat_state::HeartbeatState;
 use crate::integrity::state::Integrity;
 use crate::membership::change::{Change, Replacement};
@@ -45,6 +44,14 @@ pub struct Local {
     pub request_timeout: Duration,
     pub rules: ReconfigOptions,
     pub was_forced: bool,
+}
+
+/// Why a member has refused the last snapshot.
+#[derive(Debug, Clone, Copy)]
+pub struct SnapshotShortage {
+    pub missing_bytes: u64,
+    /// The member's applied index at that time. A member that gets further needs the snapshot no longer.
+    pub applied: u64,
 }
 
 impl Local {

@@ -20,6 +20,7 @@ use crate::error::{Error, FatalReason, Remedy};
 use crate::integrity::acknowledged::Acknowledged;
 use crate::integrity::fork;
 use crate::local::Local;
+use crate::local::SnapshotShortage;
 use crate::membership::change::Change;
 use crate::native::Native;
 use crate::native::read_index::Requester;
@@ -262,7 +263,7 @@ impl<'a> PeerHandler<'a> {
         let incoming = snapshot::start(chunks, local.store.disk(), dir).await;
         local.snapshot_shortage.send_replace(match incoming {
             Err(snapshot::Error::NoSpace { missing_bytes }) => {
-                Some(snapshot::SnapshotShortage { missing_bytes, applied: self.0.applied() })
+                Some(SnapshotShortage { missing_bytes, applied: self.0.applied() })
             }
             _ => None,
         });

@@ -68,14 +68,6 @@ pub enum Error {
     Head(#[from] wire::Error),
 }
 
-/// Why a member has refused the last snapshot.
-#[derive(Debug, Clone, Copy)]
-pub struct SnapshotShortage {
-    pub missing_bytes: u64,
-    /// The member's applied index at that time. A member that gets further needs the snapshot no longer.
-    pub applied: u64,
-}
-
 /// An incoming snapshot whose header has been received.
 pub struct Incoming<S> {
     chunks: S,
