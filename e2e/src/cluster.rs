@@ -236,8 +236,11 @@ impl Cluster {
         wait::until("equal revisions", AGREEMENT_TIMEOUT, async || {
             let mut revisions = Vec::new();
             for member in self.started() {
-                let status = member.client().await?.status().await.map_err(Error::client("status"))?;
-                revisions.push(status.header().map_or(0, |header| header.revision()));
+                match member.status().await {
+                    Ok(status) => revisions.push(status.header().map_or(0, |header| header.revision())),
+                    // A member may restart itself while it catches up.
+                    Err(error) => return Ok(Check::Pending(error.to_string())),
+                }
             }
             revisions.dedup();
             Ok(match revisions.as_slice() {

@@ -234,23 +234,7 @@ async fn overwrites_of_live_data_near_the_quota_keep_a_quorum_running_on_disks_o
     join_all((0..6).map(write)).await;
     let restarted = (0..3).filter(|at| cluster.member(*at).running().unwrap().log().contains("restarting the member"));
     assert!(restarted.count() < 2);
-    wait_until_all_vote_and_are_current(&cluster).await;
-}
-
-/// Allows for the minute after which a member without space for a snapshot is replaced.
-pub(crate) async fn wait_until_all_vote_and_are_current(cluster: &Cluster) {
-    wait::slowly_until("voters with the same revision", 3 * WAIT_TIMEOUT, async || {
-        let mut states = Vec::new();
-        for member in cluster.members() {
-            states.push(
-                member.status().await.map(|status| (status.is_learner(), status.header().unwrap().revision())).ok(),
-            );
-        }
-        let is_done = states.iter().all(|state| matches!(state, Some((false, _))) && *state == states[0]);
-        Ok(if is_done { Check::Ready(()) } else { Check::Pending(format!("{states:?}")) })
-    })
-    .await
-    .unwrap();
+    cluster.common_revision().await.unwrap();
 }
 
 /// Starts three members with the operator's settings for volumes of 1 GiB.

@@ -27,7 +27,7 @@ const MAX_CONNECTIONS: usize = 1000;
 pub enum Waiting {
     /// The member has lost data, as `reason` describes, and is waiting to rejoin under a new ID.
     Replacement { reason: String },
-    /// The member is replaying its whole Raft log into an empty store.
+    /// The member fills an empty store, from its whole Raft log or from another member.
     Rebuild,
     /// The member is converting its etcd data directory, or waits to complete that once a quorum runs Quorate.
     Import,
@@ -45,7 +45,7 @@ impl Waiting {
             Self::Replacement { .. } => {
                 "etcdserver: this member waits until the others have replaced it, because it has lost data"
             }
-            Self::Rebuild => "etcdserver: this member rebuilds its store from its log",
+            Self::Rebuild => "etcdserver: this member rebuilds its store",
             Self::Import => {
                 "etcdserver: this member imports the data of etcd, or waits until a quorum of the members runs Quorate"
             }
@@ -65,7 +65,7 @@ impl admin::Probe for Waiting {
             Self::Replacement { reason } => {
                 format!("the member waits until the others have replaced it, because it has lost data: {reason}")
             }
-            Self::Rebuild => "the member rebuilds its store from its log".to_owned(),
+            Self::Rebuild => "the member rebuilds its store".to_owned(),
             Self::Import => {
                 "the member imports the data of etcd, or waits until a quorum of the members runs Quorate".to_owned()
             }

@@ -44,6 +44,7 @@ mod types;
 pub use engine::handle::Handle;
 pub use engine::{Capabilities, Engine};
 pub use error::{Error, FatalReason, Remedy, StartError};
+pub use handler::fetch::{FetchError, SnapshotOffer};
 pub use handler::snapshot::{
     Error as SnapshotError, clean_up as clean_up_snapshots, is_incoming as is_incoming_snapshot,
 };

@@ -50,8 +50,8 @@ pub struct Local {
 #[derive(Debug, Clone, Copy)]
 pub struct SnapshotShortage {
     pub missing_bytes: u64,
-    /// The member's applied index at that time. A member that gets further needs the snapshot no longer.
-    pub applied: u64,
+    /// The member's last applied entry at that time. A member that gets further needs the snapshot no longer.
+    pub applied: Position,
 }
 
 impl Local {
@@ -121,6 +121,15 @@ impl Local {
             has_committed: false,
             last: self.wal.last().index,
             health,
+        }
+    }
+
+    /// Returns whether this member has an entry that another member knows to be committed.
+    pub fn has_committed(&self, committed: Position) -> bool {
+        if committed.index <= self.wal.purged().index {
+            self.store.term_of(committed.index).is_none_or(|term| term == committed.term)
+        } else {
+            self.wal.term_of(committed.index) == Some(committed.term)
         }
     }
 

@@ -36,6 +36,8 @@ const IDENTITY_FILE: &str = "begun";
 const PEERS_FILE: &str = "peers";
 /// File that contains a [`Loss`] as JSON.
 const LOSS_FILE: &str = "lost";
+/// File that contains an [`OutdatedStore`] as JSON.
+const OUTDATED_FILE: &str = "outdated";
 /// Contains this member's ID and the ID of its replacement.
 const SUCCESSOR_FILE: &str = "successor";
 /// Contains a [`TakeoverState`] as JSON.
@@ -100,6 +102,14 @@ pub struct Loss {
     pub last: Position,
     /// The other members' last known peer URLs. Empty if no readable file has them.
     pub peer_urls: Vec<String>,
+}
+
+/// A persisted record that the store leaves no space for the leader's snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutdatedStore {
+    /// The record doesn't apply to a store that has later entries.
+    pub applied: Position,
+    pub leader: u64,
 }
 
 /// Permissions of all users except the owner.
@@ -312,6 +322,18 @@ impl DataDir {
 
     pub fn clear_loss(&self) -> Result<(), Error> {
         self.remove_marker(LOSS_FILE)
+    }
+
+    pub fn record_outdated_store(&self, outdated: OutdatedStore) -> Result<(), Error> {
+        self.write_json(OUTDATED_FILE, &outdated)
+    }
+
+    pub fn outdated_store(&self) -> Result<Option<OutdatedStore>, Error> {
+        self.read_json(OUTDATED_FILE)
+    }
+
+    pub fn clear_outdated_store(&self) -> Result<(), Error> {
+        if self.has(OUTDATED_FILE) { self.remove_marker(OUTDATED_FILE) } else { Ok(()) }
     }
 
     /// Records the peer URLs of the other members. Only logs a failure, because a member must also run on a full disk.

@@ -77,12 +77,11 @@ mod tests {
     ];
 
     /// Other source files with messages that docs/reference/exit-messages.md quotes.
-    const QUOTED: [&str; 7] = [
+    const QUOTED: [&str; 6] = [
         include_str!("../../config/src/source/args.rs"),
         include_str!("../../config/src/error.rs"),
         include_str!("../../wal/src/error.rs"),
         include_str!("../bootstrap/join.rs"),
-        include_str!("../recovery/snapshot_space.rs"),
         include_str!("../../jobs/src/corruption/initial.rs"),
         include_str!("../../consensus/src/transport/rejoin.rs"),
     ];

@@ -76,9 +76,9 @@ impl recovery::Host for Host<'_> {
         sockets.serve_peers_during(process_id, work).await
     }
 
-    async fn serve_during<T>(&self, reason: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+    async fn serve_during<T>(&self, reason: Waiting, process_id: ProcessId, work: impl Future<Output = T>) -> T {
         let Some(sockets) = self.sockets else { return work.await };
-        let work = sockets.serve_during(self.config, self.metrics, Waiting::Replacement { reason }, work);
+        let work = sockets.serve_during(self.config, self.metrics, reason, work);
         sockets.serve_peers_during(process_id, work).await
     }
 }

@@ -26,6 +26,8 @@ pub enum Fault {
     /// The store has a checksum mismatch, or lacks entries that were purged from the WAL.
     StoreCorrupt,
     StoreUnreadable,
+    /// An earlier run found that the store leaves no space for the leader's snapshot. The store may be deleted by now.
+    StoreOutdated,
     /// An earlier run left a data loss marker in the data directory. Either it detected a loss that isn't visible in
     /// the WAL or the store, or it was interrupted while switching to a new member ID.
     Recorded,
@@ -76,6 +78,8 @@ pub enum RecoveryAction {
     Wait,
     /// Replay the whole WAL into an empty store. A running member must restart first.
     RebuildStore,
+    /// Replace the store with a snapshot of another member, and keep the WAL.
+    FetchStore,
     /// Create a new WAL from the readable entries.
     SalvageWal,
     /// Continue without the end of the WAL, which a live copy has missed.
@@ -118,7 +122,8 @@ fn at_start(state: FaultState) -> RecoveryAction {
     match fault {
         _ if fault.affects_store() && wal_is_complete => RecoveryAction::RebuildStore,
         _ if fault.affects_store() && is_forced => RecoveryAction::Stop(StopReason::Fault),
-        Fault::Recorded => replace(state),
+        Fault::StoreOutdated if peers == PeerPresence::Known => RecoveryAction::FetchStore,
+        Fault::StoreOutdated | Fault::Recorded => replace(state),
         _ if is_forced => RecoveryAction::SalvageWal,
         Fault::WalCorrupt if accepts_copy => RecoveryAction::AcceptCopiedWal,
         Fault::WalVolumeMissing => RecoveryAction::Stop(StopReason::Fault),
@@ -149,7 +154,7 @@ fn replace(state: FaultState) -> RecoveryAction {
 mod tests {
     use super::*;
 
-    const FAULTS: [Fault; 8] = [
+    const FAULTS: [Fault; 9] = [
         Fault::WalCorrupt,
         Fault::WalUnreadable,
         Fault::WalMissing,
@@ -157,6 +162,7 @@ mod tests {
         Fault::WalVolumeMissing,
         Fault::StoreCorrupt,
         Fault::StoreUnreadable,
+        Fault::StoreOutdated,
         Fault::Recorded,
     ];
 
@@ -216,6 +222,7 @@ mod tests {
                 RecoveryAction::AcceptCopiedWal => {
                     assert!(state.is_live_copy && state.peers == PeerPresence::Absent && !state.is_running, "{state:?}")
                 }
+                RecoveryAction::FetchStore => assert_eq!(state.fault, Fault::StoreOutdated),
                 RecoveryAction::Serve => assert!(state.is_running, "{state:?}"),
                 RecoveryAction::Wait => assert!(state.lasted < GRACE_BEFORE_REPLACEMENT, "{state:?}"),
                 RecoveryAction::Replace | RecoveryAction::Stop(_) => {}
@@ -243,6 +250,10 @@ mod tests {
             (store, RecoveryAction::Replace),
             (FaultState { is_forced: true, ..store }, stop),
             (FaultState { wal_is_complete: true, ..store }, RecoveryAction::RebuildStore),
+            (
+                FaultState { on_data_loss: OnDataLoss::Stop, ..fault_state(Fault::StoreOutdated) },
+                RecoveryAction::FetchStore,
+            ),
             (running(store), RecoveryAction::Replace),
             (running(alone(store)), RecoveryAction::Serve),
             (FaultState { wal_is_complete: true, ..running(alone(store)) }, RecoveryAction::RebuildStore),

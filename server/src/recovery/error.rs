@@ -57,6 +57,8 @@ pub enum Error {
         dir.display()
     )]
     StoreTooOld { dir: PathBuf, applied: u64, first: u64 },
+    #[error("the outdated store of this member leaves no space for a snapshot, so another member must send a new one")]
+    StoreOutdated,
     /// Data loss recorded by an earlier run.
     #[error("{0}")]
     Recorded(String),
@@ -123,6 +125,7 @@ impl Error {
             | Self::WalMissing { .. }
             | Self::WalBehindStore { .. }
             | Self::StoreTooOld { .. }
+            | Self::StoreOutdated
             | Self::Recorded(_)
             | Self::RemovedWithWrites(_)
             | Self::PeersUnknown(_)

@@ -138,7 +138,12 @@ impl<H: Host> Recovery<'_, H> {
         };
         let identity = Identity { cluster_id: recovered.metadata.cluster_id, member_id: recovered.metadata.node_id };
         self.data_dir.mark_initialized(identity)?;
-        let (store, writer) = match self.open_store().await {
+        let opened = self.open_store().await;
+        let store = opened.as_ref().ok().map(|(store, _)| store);
+        if self.is_outdated(store)? {
+            return self.faulty(Fault::StoreOutdated, Error::StoreOutdated, Some(wal), store).await;
+        }
+        let (store, writer) = match opened {
             Ok(opened) => opened,
             Err(error) if error.is_data_loss() => {
                 mark!("recovery: store is corrupt");
@@ -157,6 +162,12 @@ impl<H: Host> Recovery<'_, H> {
             Err(error) => return Err(error),
         };
         self.faulty(fault, error, Some(wal), Some(&store)).await
+    }
+
+    /// `store` is `None` if it can't be opened, as after a crash during its deletion.
+    fn is_outdated(&self, store: Option<&Store>) -> Result<bool, Error> {
+        let outdated = self.data_dir.outdated_store()?.filter(|_| !self.config.force_new_cluster);
+        Ok(outdated.is_some_and(|outdated| store.is_none_or(|store| store.applied().index <= outdated.applied.index)))
     }
 
     async fn inspect_without_wal(&self) -> Result<Inspection, Error> {

@@ -8,7 +8,7 @@
 //! | [`start`] | the startup loop: inspect, decide, act |
 //! | [`inspect`], [`consistency`] | open the WAL and the store, and classify their faults |
 //! | [`running`], [`scrub`] | the same loop at runtime, and the daily scrub that finds faults |
-//! | [`snapshot_space`] | notice that the leader's snapshot fits only in place of the store |
+//! | [`snapshot_space`] | replace a store that leaves no space for a snapshot beside it |
 //! | [`replace`], [`quarantine`] | request this member's replacement, and quarantine its old data |
 //! | [`force`], [`salvage`] | `--force-new-cluster`, also with a corrupt WAL |
 //! | [`removal`] | tell a removed member whether it has writes that a forced cluster lacks |
@@ -16,7 +16,7 @@
 //! | [`peers`] | record the peer URLs, for a start without data |
 //!
 //! Every inspection detects faults afresh, so a transient fault leaves no trace. The data directory records only what
-//! inspection can't find: data loss that peers have reported, and a completed replacement.
+//! inspection can't find: data loss that peers have reported, an outdated store, and a completed replacement.
 
 mod consistency;
 mod decision;
@@ -40,6 +40,7 @@ pub use error::Error;
 pub use force::ForceFlag;
 pub use live_copy::{PURGE_DELAY, RunningMarker};
 pub use peers::record_peers;
+use quorate_api::waiting::Waiting;
 use quorate_config::{Config, Url};
 use quorate_member::data_dir::DataDir;
 use quorate_member::process_id::ProcessId;
@@ -88,7 +89,7 @@ pub trait Host {
     /// Until `work` completes, serves `reason` to clients and health probes, and `process_id` to peers.
     fn serve_during<T>(
         &self,
-        reason: String,
+        reason: Waiting,
         process_id: ProcessId,
         work: impl Future<Output = T>,
     ) -> impl Future<Output = T>;

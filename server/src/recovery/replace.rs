@@ -172,6 +172,7 @@ impl<H: Host> Recovery<'_, H> {
         self.data_dir.clear_store()?;
         Wal::remove(&dir, &self.host.wal_options())?;
         self.data_dir.record_takeover(None)?;
+        self.data_dir.clear_outdated_store()?;
         let opened = self.create(Identity { cluster_id: loss.cluster_id, member_id: loss.id }, &[]).await?;
         self.data_dir.clear_loss()?;
         tracing::info!(

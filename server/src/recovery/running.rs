@@ -1,14 +1,13 @@
 //! Supervises a running member until it must stop, and records the reason for the next start.
 //!
 //! With a corrupt store or WAL, the member keeps serving the readable data. It is replaced, or stops, as soon as the
-//! others have a quorum without it. So is a member whose outdated store leaves no space for the leader's snapshot.
+//! others have a quorum without it.
 
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_config::OnDataLoss;
 use quorate_consensus::{self as consensus, Change, FatalReason, Remedy, Replacement};
 use quorate_format::error_chain;
 use quorate_machine::{background, threads};
@@ -22,7 +21,6 @@ use super::decision::{Fault, FaultState, GRACE_BEFORE_REPLACEMENT, PeerPresence,
 use super::error::stopped_by_policy;
 use super::inspect::SurvivingState;
 use super::scrub::{FIRST_SCRUB_DELAY, SCRUB_INTERVAL, VerifyWal, WalFault, scrub, verify_wal_chunk};
-use super::snapshot_space::{self, NO_SPACE, ShortageMonitor};
 use super::{Error, Host, Recovery};
 
 /// Interval between replacement requests.
@@ -112,7 +110,9 @@ impl<'a, H: Host> Supervisor<'a, H> {
             }
             fatal = raft.fatal_reason() => fatal.into(),
             exit = self.watch_data() => exit,
-            exit = self.watch_snapshot_space() => exit,
+            () = self.recovery.until_store_is_outdated(raft) => {
+                ExitReason::Lost { reason: Error::StoreOutdated.to_string(), is_replaced: false }
+            }
             () = raft.removed() => match self.replacement_requested.get() {
                 true => ExitReason::Lost { reason: corruption.reason().unwrap_or_default(), is_replaced: true },
                 false => ExitReason::Removed,
@@ -186,25 +186,6 @@ impl<'a, H: Host> Supervisor<'a, H> {
         }
     }
 
-    /// Returns when the member must give up its store to catch up.
-    async fn watch_snapshot_space(&self) -> ExitReason {
-        let mut shortage = ShortageMonitor::new(self.raft.snapshot_shortage(), self.recovery.data_dir.clone());
-        loop {
-            shortage.until_store_is_in_the_way().await;
-            let allowed = match self.recovery.config.on_data_loss {
-                OnDataLoss::Replace => self.request_replacement().await,
-                OnDataLoss::Stop => self.check_quorum_of_others().await,
-            };
-            match (allowed, self.recovery.config.on_data_loss) {
-                (Ok(()), OnDataLoss::Replace) => {
-                    return ExitReason::Lost { reason: NO_SPACE.into(), is_replaced: true };
-                }
-                (Ok(()), OnDataLoss::Stop) => return ExitReason::Failed(snapshot_space::stopped_by_policy()),
-                (Err(error), _) => tracing::warn!(error, "{NO_SPACE}, and the member can't be replaced yet"),
-            }
-        }
-    }
-
     /// Rechecks a fault and acts on it, until it clears, is tolerated, or stops the member.
     async fn handle(&self, source: &FaultSource, is_wal_corrupt: bool) -> FaultOutcome {
         // An I/O error must persist for a grace period before the member is replaced. For the WAL, count that period as
@@ -236,7 +217,10 @@ impl<'a, H: Host> Supervisor<'a, H> {
                 RecoveryAction::Stop(StopReason::Mixed) => {
                     return FaultOutcome::Exit(ExitReason::Failed(Error::Mixed(reason).to_string()));
                 }
-                RecoveryAction::Serve | RecoveryAction::SalvageWal | RecoveryAction::AcceptCopiedWal => {
+                RecoveryAction::Serve
+                | RecoveryAction::SalvageWal
+                | RecoveryAction::AcceptCopiedWal
+                | RecoveryAction::FetchStore => {
                     log_advice(source, &reason);
                     return FaultOutcome::Tolerated;
                 }

@@ -1,61 +1,101 @@
 //! A member receives a snapshot beside its store. On a disk that can't hold both, it would never catch up, although the
-//! snapshot makes that store useless. A new member has no store, so a replacement ends this.
+//! snapshot makes that store useless. So it restarts, deletes the store, and fetches a snapshot before Raft starts.
+//!
+//! It keeps its ID, its vote and its WAL, so the cluster never has fewer voters.
 
 use std::io;
 
-use quorate_consensus::SnapshotShortage;
+use quorate_consensus::{self as consensus, FetchError, SnapshotOffer, SnapshotShortage};
+use quorate_format::error_chain;
+use quorate_format::position::Position;
 use quorate_machine::threads;
-use quorate_member::data_dir::{self, DataDir};
-use tokio::sync::watch;
-use tokio::time::Instant;
+use quorate_member::data_dir::{self, DataDir, OutdatedStore};
+use quorate_telemetry::throttle::Throttle;
 
-use super::decision::GRACE_BEFORE_REPLACEMENT;
+use super::inspect::SurvivingState;
 use super::quarantine::dir_size;
+use super::{Error, Host, Recovery};
 
-/// A new member first allocates a spare WAL segment and the reserve file, for which this one may have had no space.
-const NEW_MEMBER_BYTES: u64 = 100 << 20;
+/// The space that a member needs beside its store to accept entries, for a WAL segment and the reserve file.
+const WORKING_BYTES: u64 = 100 << 20;
 
-pub const NO_SPACE: &str = "there is no space left for the leader's snapshot beside the outdated store of this member";
-
-pub fn stopped_by_policy() -> String {
-    format!(
-        "{NO_SPACE}, and --on-data-loss is stop. Make the disk larger, or start the member with \
-         --on-data-loss=replace, so that the others replace it (no data is lost)"
-    )
+pub enum FetchOutcome {
+    Fetched,
+    Removed,
+    /// No member has sent a snapshot. Holds their errors.
+    NotYet(String),
 }
 
-pub struct ShortageMonitor {
-    shortage: watch::Receiver<Option<SnapshotShortage>>,
-    data_dir: DataDir,
-    /// The applied index at which the store is in the way, and since when.
-    stuck: Option<(u64, Instant)>,
-}
-
-impl ShortageMonitor {
-    pub fn new(shortage: watch::Receiver<Option<SnapshotShortage>>, data_dir: DataDir) -> Self {
-        Self { shortage, data_dir, stuck: None }
-    }
-
-    /// Returns after a refused snapshot that would fit without the store. It first gives users time to free space.
-    pub async fn until_store_is_in_the_way(&mut self) {
-        while self.shortage.changed().await.is_ok() {
-            // A transfer that was accepted may fail as well, so only progress ends the grace period.
-            let Some(SnapshotShortage { missing_bytes, applied }) = *self.shortage.borrow_and_update() else {
-                continue;
-            };
-            let data_dir = self.data_dir.clone();
-            match threads::spawn_blocking(move || is_store_in_the_way(&data_dir, missing_bytes)).await {
-                Ok(Ok(true)) => {
-                    self.stuck = self.stuck.filter(|(at, _)| *at == applied).or(Some((applied, Instant::now())));
+impl<H: Host> Recovery<'_, H> {
+    /// Returns when the running member has recorded that its next start gives up the store.
+    pub(super) async fn until_store_is_outdated(&self, raft: &consensus::Handle) {
+        let (mut shortage, warnings) = (raft.snapshot_shortage(), Throttle::default());
+        while shortage.changed().await.is_ok() {
+            let Some(SnapshotShortage { missing_bytes, applied }) = *shortage.borrow_and_update() else { continue };
+            match self.record_if_store_is_in_the_way(raft, applied, missing_bytes).await {
+                Ok(true) => return,
+                Err(error) if warnings.allows() => {
+                    tracing::warn!(error = error_chain(&error), "failed to make space for a snapshot");
                 }
-                Ok(Err(error)) => tracing::warn!(%error, "failed to make space for a snapshot"),
-                Ok(Ok(false)) | Err(_) => self.stuck = None,
-            }
-            if self.stuck.is_some_and(|(_, since)| since.elapsed() >= GRACE_BEFORE_REPLACEMENT) {
-                return;
+                Ok(false) | Err(_) => {}
             }
         }
         std::future::pending().await
+    }
+
+    async fn record_if_store_is_in_the_way(
+        &self,
+        raft: &consensus::Handle,
+        applied: Position,
+        missing_bytes: u64,
+    ) -> io::Result<bool> {
+        let data_dir = self.data_dir.clone();
+        if !threads::spawn_blocking(move || is_store_in_the_way(&data_dir, missing_bytes)).await?? {
+            return Ok(false);
+        }
+        let status = raft.status();
+        let Some(leader) = status.members.iter().find(|member| member.id == status.leader) else { return Ok(false) };
+        // A leader of 0.2.0 offers no snapshot, and neither does one with another history.
+        let source = (leader.id, &leader.peer_urls[..]);
+        let offer = SnapshotOffer::request(raft.identity(), source, applied, self.timing(), self.dial.clone());
+        offer.await.map_err(io::Error::other)?;
+        let (data_dir, outdated) = (self.data_dir.clone(), OutdatedStore { applied, leader: leader.id });
+        threads::spawn_blocking(move || data_dir.record_outdated_store(outdated)).await?.map_err(io::Error::other)?;
+        Ok(true)
+    }
+
+    /// Asks each member in turn for a snapshot. Deletes the store only once one is on offer.
+    pub(super) async fn fetch_store(&self, surviving: &SurvivingState) -> Result<FetchOutcome, Error> {
+        let Some(OutdatedStore { applied, leader }) = self.data_dir.outdated_store()? else {
+            return Ok(FetchOutcome::Fetched);
+        };
+        let (identity, committed) = (surviving.identity, applied.max(surviving.committed));
+        let mut members = Vec::from_iter(self.members(surviving).await);
+        members.retain(|(id, _)| *id != identity.member_id);
+        // The sender keeps the entries after its snapshot, and those come from the leader.
+        members.sort_by_key(|(id, _)| *id != leader);
+        let mut reasons = Vec::new();
+        for (id, peer_urls) in members {
+            let offer = SnapshotOffer::request(identity, (id, &peer_urls), committed, self.timing(), self.dial.clone());
+            let fetched = match offer.await {
+                Ok(offer) => {
+                    tracing::warn!(from = format!("{id:x}"), "deleting the outdated store, and fetching a snapshot");
+                    self.data_dir.clear_store()?;
+                    offer.install(self.open_store().await?.1, self.data_dir.member()).await
+                }
+                Err(error) => Err(error),
+            };
+            match fetched {
+                Ok(()) => return Ok(FetchOutcome::Fetched),
+                Err(FetchError::Removed) => return Ok(FetchOutcome::Removed),
+                Err(error) => reasons.push(format!("{id:x}: {}", error_chain(&error))),
+            }
+        }
+        Ok(FetchOutcome::NotYet(if reasons.is_empty() {
+            "no other member responds".into()
+        } else {
+            reasons.join("; ")
+        }))
     }
 }
 
@@ -65,41 +105,25 @@ fn is_store_in_the_way(data_dir: &DataDir, missing_bytes: u64) -> io::Result<boo
         tracing::warn!("a snapshot needs space: deleted the old data that was kept when this member was replaced");
         return Ok(false);
     }
-    Ok(dir_size(data_dir.disk(), &data_dir.store())? >= missing_bytes.saturating_add(NEW_MEMBER_BYTES))
+    Ok(dir_size(data_dir.disk(), &data_dir.store())? >= missing_bytes.saturating_add(WORKING_BYTES))
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use quorate_machine::disk::MemoryDisk;
 
     use super::*;
 
-    /// A member whose store would free 100 bytes for a snapshot refuses one each second. Returns when it is replaced.
-    async fn replaced_after(refusal: impl Fn(u64) -> (u64, u64)) -> Option<u64> {
+    #[test]
+    fn store_is_given_up_only_after_former_data_and_if_the_snapshot_then_fits() {
         let data_dir = DataDir::open_on(Arc::new(MemoryDisk::default()), "/data".as_ref()).unwrap();
         let (disk, former) = (data_dir.disk(), data_dir.root().join("former-a"));
         [&former, &data_dir.store()].into_iter().for_each(|dir| disk.create_dir(dir).unwrap());
-        disk.write(&data_dir.store().join("1.sst"), &vec![0; NEW_MEMBER_BYTES as usize + 100]).unwrap();
-        let (sender, receiver) = watch::channel(None);
-        let mut monitor = ShortageMonitor::new(receiver, data_dir.clone());
-        for second in 0..200 {
-            let (missing_bytes, applied) = refusal(second);
-            sender.send_replace(Some(SnapshotShortage { missing_bytes, applied }));
-            if tokio::time::timeout(Duration::from_secs(1), monitor.until_store_is_in_the_way()).await.is_ok() {
-                return Some(second);
-            }
-            assert!(!disk.exists(&former));
-        }
-        None
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn member_is_replaced_only_if_it_stays_stuck_and_its_store_is_large_enough() {
-        assert_eq!(replaced_after(|_| (100, 7)).await, Some(61));
-        assert_eq!(replaced_after(|_| (101, 7)).await, None);
-        assert_eq!(replaced_after(|second| (100, second / 50)).await, None);
+        disk.write(&data_dir.store().join("1.sst"), &vec![0; WORKING_BYTES as usize + 100]).unwrap();
+        let decisions = [100, 100, 101].map(|missing_bytes| is_store_in_the_way(&data_dir, missing_bytes).unwrap());
+        assert_eq!(decisions, [false, true, false]);
+        assert!(!disk.exists(&former));
     }
 }

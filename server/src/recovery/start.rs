@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_api::waiting::Waiting;
 use quorate_consensus as consensus;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use super::decision::{FaultState, RecoveryAction, StopReason, decide};
 use super::inspect::{FaultReport, Inspection, Intact, newest_members};
 use super::replace::{ReplacementAttempts, ReplacementOutcome};
+use super::snapshot_space::FetchOutcome;
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{self, BootstrapInfo};
 
@@ -42,7 +44,7 @@ pub struct OpenedMember {
 /// The result of all repairs that don't need peers.
 enum RepairOutcome {
     Ready(StartOutcome),
-    /// A fault remains. The action is either to wait or to request a replacement.
+    /// A fault remains. The action is to wait, to fetch a store or to request a replacement.
     Pending(Box<FaultReport>, RecoveryAction),
 }
 
@@ -66,7 +68,11 @@ impl<H: Host> Recovery<'_, H> {
         let identity = report.surviving.as_ref().map(|surviving| surviving.identity);
         let process_id =
             ProcessId::new(identity.unwrap_or(Identity { cluster_id: 0, member_id: consensus::NO_MEMBER }));
-        self.host.serve_during(report.reason(), process_id, self.wait(*report, action, started, process_id)).await
+        let waiting = match action {
+            RecoveryAction::FetchStore => Waiting::Rebuild,
+            _ => Waiting::Replacement { reason: report.reason() },
+        };
+        self.host.serve_during(waiting, process_id, self.wait(*report, action, started, process_id)).await
     }
 
     /// Creates a new member's WAL and store. `first` holds the initial entries, and is empty when joining a cluster.
@@ -107,6 +113,17 @@ impl<H: Host> Recovery<'_, H> {
                         ReplacementOutcome::NotYet => self.wait_for_leader(surviving, inspect_time, pause).await,
                     }
                 }
+                (RecoveryAction::FetchStore, Some(surviving)) => match self.fetch_store(surviving).await? {
+                    FetchOutcome::Fetched => {}
+                    FetchOutcome::Removed => {
+                        self.data_dir.mark_removed()?;
+                        return Ok(StartOutcome::Removed);
+                    }
+                    FetchOutcome::NotYet(reasons) => {
+                        tracing::warn!(reasons, "waiting for a snapshot from another member");
+                        tokio::time::sleep(pause).await;
+                    }
+                },
                 _ => {
                     tracing::warn!(
                         error = report.reason(),
@@ -150,7 +167,9 @@ impl<H: Host> Recovery<'_, H> {
             match action {
                 // Give up if the same repair was just tried and didn't help.
                 _ if last_repair == Some(action) => return Err(report.error),
-                RecoveryAction::Wait | RecoveryAction::Replace => return Ok(RepairOutcome::Pending(report, action)),
+                RecoveryAction::Wait | RecoveryAction::FetchStore | RecoveryAction::Replace => {
+                    return Ok(RepairOutcome::Pending(report, action));
+                }
                 RecoveryAction::RebuildStore => {
                     tracing::error!(error = report.reason(), "the store is corrupt; rebuilding it from the WAL");
                     self.host.report_rebuilt_store();
@@ -182,6 +201,7 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     async fn restart(&self, Intact { identity, wal, store, writer }: Intact) -> Result<OpenedMember, Error> {
+        self.data_dir.clear_outdated_store()?;
         bootstrap::check_learners(&store, self.config.max_learners)?;
         let members = newest_members(Some(&wal), Some(&store))?;
         // The checks below wait for DNS. Raft needn't wait for it again.

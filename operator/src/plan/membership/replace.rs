@@ -19,8 +19,6 @@ const REMOVED: &str = "has been permanently removed from the cluster";
 const ALREADY_BOOTSTRAPPED: &str = "has already been bootstrapped";
 /// Part of the message of a server that exits because of `--on-data-loss=stop`.
 const STOPPED_BY_POLICY: &str = "this member has lost a part of its data";
-/// Part of the message of a server that can only catch up on an empty volume.
-const NO_SPACE_FOR_SNAPSHOT: &str = "no space left for the leader's snapshot";
 
 /// Returns whether a termination message reports data loss.
 fn reports_data_loss(message: &str) -> bool {
@@ -132,8 +130,7 @@ fn diagnose(world: &World, view: &ClusterView, member: &Member, entry: &MemberEn
         return Some(MemberFailure::DataLost("its data was in memory, and its pod is gone".to_owned()));
     }
     let pod = member.pod.as_ref()?;
-    let needs_new_volume = |message: &String| reports_data_loss(message) || message.contains(NO_SPACE_FOR_SNAPSHOT);
-    if let Some(message) = pod::current_exit_message(pod).filter(needs_new_volume) {
+    if let Some(message) = pod::current_exit_message(pod).filter(|message| reports_data_loss(message)) {
         return Some(MemberFailure::DataLost(pod::last_line(&message)));
     }
     let timeout = pods::unready_timeout(world, pod);
@@ -238,16 +235,6 @@ mod tests {
         let crashing = With(|world| set_unready(world, 2, json!({"lastState": {"terminated": {"exitCode": 1}}})));
         let other_outdated = With(|world| world.members[1].pod.as_mut().unwrap().metadata.annotations = None);
         assert_blocked_by(has_step(mark_failed_member), &[crashing, Down(2), HourLater], &[other_outdated]);
-    }
-
-    #[test]
-    fn member_without_space_for_a_snapshot_is_replaced_but_not_reported_as_corrupt() {
-        let exited = With(|world| {
-            let message = exit::Reason::Other.before(&format!("there is {NO_SPACE_FOR_SNAPSHOT}"));
-            set_unready(world, 2, json!({"state": {"terminated": {"exitCode": 1, "message": message}}}));
-        });
-        assert_blocked_by(has_step(mark_failed_member), &[exited, Down(2)], &[Repair(Auto::Disabled), Down(1)]);
-        assert_eq!(corruption(world_with(&[exited]).members[2].pod.as_ref().unwrap()), None);
     }
 
     #[test]

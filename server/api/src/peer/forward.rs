@@ -31,7 +31,7 @@ pub fn status(refusal: PeerError) -> Status {
         PeerError::Invalid(_) => Code::InvalidArgument,
         PeerError::Stopped(_) | PeerError::Raft(consensus::Error::Stopped) => Code::Unavailable,
         PeerError::Snapshot(SnapshotError::Corrupt(_)) => Code::DataLoss,
-        PeerError::Snapshot(_) => Code::Aborted,
+        PeerError::Snapshot(_) | PeerError::Checkpoint(_) | PeerError::NotAhead(_) => Code::Aborted,
         PeerError::Raft(consensus::Error::NotLeader) => Code::FailedPrecondition,
         PeerError::DataLost(_) | PeerError::Removed | PeerError::Unknown | PeerError::TermForgotten(_) => {
             Code::FailedPrecondition

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use quorate_consensus::{Handle, PeerHandler};
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use quorate_consensus::{Handle, PeerError, PeerHandler};
 use quorate_jobs::Lessor;
 use quorate_proto::peer;
 use quorate_proto::peer::member_change::Change;
@@ -56,6 +58,7 @@ impl Presence for Service {
 #[tonic::async_trait]
 impl Peer for Service {
     type InstallSnapshotStream = snapshot::Responses;
+    type FetchSnapshotStream = BoxStream<'static, Result<peer::SnapshotChunk, Status>>;
     type AppendStream = append::Responses;
 
     async fn append(
@@ -100,6 +103,19 @@ impl Peer for Service {
     ) -> Result<Response<snapshot::Responses>, Status> {
         let from = self.admit(request.metadata())?;
         snapshot::install(self.raft.clone(), from, &self.snapshot_dir, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn fetch_snapshot(
+        &self,
+        request: Request<Streaming<peer::FetchRequest>>,
+    ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
+        let from = self.admit(request.metadata())?;
+        // Other RPCs accept a caller that this member doesn't know yet, but this one returns all data.
+        if self.raft.status().members.iter().all(|member| member.id != from) {
+            return Err(forward::status(PeerError::Unknown));
+        }
+        let chunks = PeerHandler(&self.raft).fetch_snapshot(request.into_inner(), &self.snapshot_dir).await;
+        Ok(Response::new(chunks.map_err(forward::status)?.map(Ok).boxed()))
     }
 
     async fn hash_kv(&self, request: Request<peer::HashKvRequest>) -> Result<Response<peer::HashKvResponse>, Status> {

@@ -461,7 +461,7 @@ impl Handle {
 
     /// Returns whether this member can't catch up, because the leader's snapshot doesn't fit on its disk.
     pub fn lacks_space_for_snapshot(&self) -> bool {
-        self.0.local.snapshot_shortage.borrow().is_some_and(|shortage| shortage.applied == self.applied())
+        self.0.local.snapshot_shortage.borrow().is_some_and(|shortage| shortage.applied.index == self.applied())
     }
 
     /// Stops this member, because it must not continue with its data.

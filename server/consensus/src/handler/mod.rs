@@ -1,5 +1,6 @@
 //! The inbound side of the peer protocol. `transport` is the outbound side.
 
+pub(crate) mod fetch;
 mod file_writer;
 mod framed;
 pub(crate) mod snapshot;
@@ -11,6 +12,7 @@ use std::time::Instant;
 
 use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use quorate_format::position::Position;
 use quorate_machine::mark;
 use quorate_proto::peer;
 use quorate_store as store;
@@ -19,8 +21,7 @@ use crate::engine::handle::Handle;
 use crate::error::{Error, FatalReason, Remedy};
 use crate::integrity::acknowledged::Acknowledged;
 use crate::integrity::fork;
-use crate::local::Local;
-use crate::local::SnapshotShortage;
+use crate::local::{Local, SnapshotShortage};
 use crate::membership::change::Change;
 use crate::native::Native;
 use crate::native::read_index::Requester;
@@ -45,6 +46,10 @@ pub enum PeerError {
     /// This member has lost data, which the message describes.
     #[error("{0}")]
     DataLost(String),
+    #[error("failed to copy the store")]
+    Checkpoint(#[source] std::io::Error),
+    #[error("the store of this member doesn't continue after entry {0}")]
+    NotAhead(Position),
     #[error("the member has led term {} and has forgotten it", .0.term)]
     TermForgotten(Acknowledged),
     #[error(transparent)]
@@ -263,7 +268,7 @@ impl<'a> PeerHandler<'a> {
         let incoming = snapshot::start(chunks, local.store.disk(), dir).await;
         local.snapshot_shortage.send_replace(match incoming {
             Err(snapshot::Error::NoSpace { missing_bytes }) => {
-                Some(SnapshotShortage { missing_bytes, applied: self.0.applied() })
+                Some(SnapshotShortage { missing_bytes, applied: *local.applied.borrow() })
             }
             _ => None,
         });
@@ -275,7 +280,7 @@ impl<'a> PeerHandler<'a> {
     where
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
     {
-        let received = incoming.finish().await?;
+        let (vote, received) = (incoming.vote()?, incoming.finish().await?);
         self.0.local().observer.snapshot_synced(received.sync_duration);
         if let Err(error) = received.check(&self.0.local().store).await {
             if matches!(error, snapshot::Error::Store(store::Error::DivergedHistory)) {
@@ -283,7 +288,7 @@ impl<'a> PeerHandler<'a> {
             }
             return Err(error.into());
         }
-        let vote = self.native()?.raft.on_snapshot(received.vote, received.snapshot).await.map_err(stopped)?;
+        let vote = self.native()?.raft.on_snapshot(vote, received.snapshot).await.map_err(stopped)?;
         Ok(peer::SnapshotResponse { vote: Some(wire::vote_to_wire(&vote)) })
     }
 

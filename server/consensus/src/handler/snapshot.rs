@@ -87,7 +87,6 @@ struct StagingDir {
 }
 
 pub struct ReceivedSnapshot {
-    pub vote: Vote,
     pub snapshot: Snapshot,
     /// Time for the fsyncs after the last write.
     pub sync_duration: Duration,
@@ -144,6 +143,11 @@ where
         self.head.last_log_id.as_ref().map_or(0, |last| last.index)
     }
 
+    /// Returns the vote of the leader that sends the snapshot.
+    pub fn vote(&self) -> Result<Vote, wire::Error> {
+        wire::vote_from_wire(self.head.vote)
+    }
+
     /// Receives the remaining files.
     pub async fn finish(mut self) -> Result<ReceivedSnapshot, Error> {
         let index = self.index();
@@ -155,7 +159,6 @@ where
                 membership,
             ),
         };
-        let vote = wire::vote_from_wire(self.head.vote.take())?;
         let mut syncs = JoinSet::new();
         let written = self.write_all(&mut syncs).await;
         let written_at = Instant::now();
@@ -184,7 +187,6 @@ where
             "received and saved database snapshot"
         );
         Ok(ReceivedSnapshot {
-            vote,
             snapshot: Snapshot { meta, snapshot: snapshot_dir },
             sync_duration: written_at.elapsed(),
         })

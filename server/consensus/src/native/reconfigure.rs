@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use openraft::ChangeMembers;
-use quorate_format::position::Position;
 use quorate_machine::mark;
 use quorate_member::process_id::ProcessId;
 
@@ -167,7 +166,7 @@ impl Reconfigurator {
                 context.is_own_request = self.is_own_request(*former_id, *requester).await;
                 context.is_responsive =
                     *former_id == self.local.identity.member_id || self.local.transport.is_responsive(*former_id);
-                context.has_committed = self.has_committed(*committed);
+                context.has_committed = self.local.has_committed(*committed);
             }
             Change::Add { .. } | Change::Remove(_) | Change::Update { .. } => {}
         }
@@ -194,15 +193,6 @@ impl Reconfigurator {
         let (transport, Some(nonce)) = (&self.local.transport, requester) else { return true };
         let found = ProcessId::fetch_all(transport.dial(), &transport.urls(member_id), transport.timing().fetch).await;
         found.iter().any(|process| process.nonce == nonce)
-    }
-
-    /// Returns whether this member has an entry that another member knows to be committed.
-    fn has_committed(&self, committed: Position) -> bool {
-        if committed.index <= self.local.wal.purged().index {
-            self.local.store.term_of(committed.index).is_none_or(|term| term == committed.term)
-        } else {
-            self.local.wal.term_of(committed.index) == Some(committed.term)
-        }
     }
 
     /// Returns whether a learner or pending voter has nearly all of the Raft log. Works only on the leader.

@@ -12,7 +12,7 @@ pub(crate) mod network;
 pub(crate) mod probe;
 pub(crate) mod rejoin;
 pub(crate) mod rpc;
-mod snapshot;
+pub(crate) mod snapshot;
 mod standby;
 pub mod wire;
 

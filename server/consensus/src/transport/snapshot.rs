@@ -41,33 +41,18 @@ pub async fn send(
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-    let (disk, dir) = snapshot
-        .snapshot
-        .location()
-        .ok_or_else(|| StreamingError::Network(NetworkError::from_string("the snapshot has no files")))?;
-    let files =
-        list(disk.clone(), dir.clone()).await.map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
-    let head = peer::SnapshotHead {
-        vote: Some(wire::vote_to_wire(&vote)),
-        last_log_id: snapshot.meta.last_log_id.as_ref().map(wire::log_id_to_wire),
-        membership: convert::encode(snapshot.meta.last_membership.membership()),
-        membership_log_id: snapshot.meta.last_membership.log_id().as_ref().map(wire::log_id_to_wire),
-        files: files.clone(),
-        source: snapshot.snapshot.source(),
-        // Without it, a member of 0.2.0 would stay silent during a long installation.
-        hears_of_installing: true,
-    };
+    let files = Files::list(&snapshot).await.map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
     // The follower will need the log entries after this snapshot, so this guard delays purges during the transfer and
     // for a while after it, unless they are overdue. A failed transfer ends the delay, because the member may be
     // offline. The retry sends a newer snapshot anyway.
     let sending = transport.sending_snapshot();
-    let (started, bytes) = (Instant::now(), files.iter().map(|file| file.size).sum::<u64>());
+    let (started, bytes) = (Instant::now(), files.list.iter().map(|file| file.size).sum::<u64>());
     let (from, to, size) = (format!("{:x}", transport.own_id()), format!("{target:x}"), format_size(bytes));
     tracing::info!(from, to, bytes, size, "sending merged snapshot");
     let stall = transport.timing().snapshot_stall;
     let (chunks, stream) = mpsc::channel(READ_AHEAD_CHUNKS);
     let full = |_| StreamingError::Network(NetworkError::from_string("a new queue is full"));
-    chunks.try_send(peer::SnapshotChunk { chunk: Some(Chunk::Head(head)) }).map_err(full)?;
+    chunks.try_send(files.head(&snapshot, Some(&vote))).map_err(full)?;
     let request = transport.request(target, tokio_stream::wrappers::ReceiverStream::new(stream));
     let opening = async {
         let mut responses = client.install_snapshot(request).await?.into_inner();
@@ -79,13 +64,8 @@ pub async fn send(
     let Some(peer::SnapshotAnswer { answer: Some(Answer::Kept(reused)) }) = reused else {
         return Err(unexpected_response());
     };
-    let reused: BTreeSet<u32> = reused.files.into_iter().collect();
-    let missing = (0..).zip(files).filter(|(number, _)| !reused.contains(number)).collect();
-
     let (progress, progressed) = watch::channel(());
-    let reading =
-        ChunkReader { disk, dir, missing, source: None, offset: 0, progress, pacer: Pacer::for_transfer("catch-up") };
-    let reader = threads::feed(reading, chunks);
+    let reader = threads::feed(files.read_except(reused, progress), chunks);
     let refused = |status: Status| {
         if status.code() == Code::DataLoss {
             transport.integrity().record_rejected_snapshot(target, &status);
@@ -108,6 +88,30 @@ pub async fn send(
     sending.succeeded();
     tracing::info!(from, to, bytes, size, took = ?started.elapsed(), "sent merged snapshot");
     Ok(SnapshotResponse::new(vote))
+}
+
+/// Returns the chunks of a snapshot that a member fetches. `requests` has its response to the header.
+pub async fn serve(
+    transport: &Transport,
+    snapshot: Snapshot,
+    mut requests: Streaming<peer::FetchRequest>,
+) -> io::Result<mpsc::Receiver<peer::SnapshotChunk>> {
+    let files = Files::list(&snapshot).await?;
+    let (chunks, stream) = mpsc::channel(READ_AHEAD_CHUNKS);
+    chunks.send(files.head(&snapshot, None)).await.map_err(io::Error::other)?;
+    let sending = transport.sending_snapshot();
+    tokio::spawn(async move {
+        let Ok(Some(peer::FetchRequest { kept: Some(kept), .. })) = requests.message().await else { return };
+        let read = threads::feed(files.read_except(kept, watch::Sender::default()), chunks.clone()).await;
+        drop(snapshot);
+        match read.map_err(io::Error::other).flatten() {
+            // The WAL keeps the entries after the snapshot until the member has installed it.
+            Ok(()) if matches!(requests.message().await, Ok(None)) => sending.succeeded(),
+            Ok(()) => {}
+            Err(error) => tracing::warn!(%error, "failed to read a snapshot that another member fetches"),
+        }
+    });
+    Ok(stream)
 }
 
 /// Waits for the receiver's final response. Times out only if no chunk is sent and no keepalive arrives for `stall`.
@@ -157,6 +161,47 @@ fn stalled(bound: Duration) -> StreamingError<C> {
     StreamingError::Network(NetworkError::from_string(format!("the snapshot made no progress for {bound:?}")))
 }
 
+/// The files of a snapshot, in the order of its header.
+struct Files {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    list: Vec<peer::SnapshotFile>,
+}
+
+impl Files {
+    async fn list(snapshot: &Snapshot) -> io::Result<Self> {
+        let (disk, dir) = snapshot.snapshot.location().ok_or_else(|| io::Error::other("the snapshot has no files"))?;
+        blocking(move || {
+            let mut names = disk.list(&dir)?;
+            names.sort();
+            let describe = |name: String| Ok(peer::SnapshotFile { size: disk.open(&dir.join(&name))?.size()?, name });
+            let list = names.into_iter().map(describe).collect::<io::Result<_>>()?;
+            Ok(Self { disk, dir, list })
+        })
+        .await
+    }
+
+    fn head(&self, snapshot: &Snapshot, vote: Option<&Vote>) -> peer::SnapshotChunk {
+        let head = peer::SnapshotHead {
+            vote: vote.map(wire::vote_to_wire),
+            last_log_id: snapshot.meta.last_log_id.as_ref().map(wire::log_id_to_wire),
+            membership: convert::encode(snapshot.meta.last_membership.membership()),
+            membership_log_id: snapshot.meta.last_membership.log_id().as_ref().map(wire::log_id_to_wire),
+            files: self.list.clone(),
+            source: snapshot.snapshot.source(),
+            // Without it, a member of 0.2.0 would stay silent during a long installation.
+            hears_of_installing: true,
+        };
+        peer::SnapshotChunk { chunk: Some(Chunk::Head(head)) }
+    }
+
+    fn read_except(self, kept: peer::SnapshotKept, progress: watch::Sender<()>) -> ChunkReader {
+        let (Self { disk, dir, list }, kept) = (self, BTreeSet::from_iter(kept.files));
+        let missing = (0..).zip(list).filter(|(number, _)| !kept.contains(number)).collect();
+        ChunkReader { disk, dir, missing, source: None, offset: 0, progress, pacer: Pacer::for_transfer("catch-up") }
+    }
+}
+
 /// Iterates over the chunks of the files that the receiver lacks.
 struct ChunkReader {
     disk: Arc<dyn Disk>,
@@ -203,14 +248,4 @@ impl ChunkReader {
         let chunk = Chunk::Data(peer::SnapshotData { file: number, offset, data, crc32c });
         Ok(peer::SnapshotChunk { chunk: Some(chunk) })
     }
-}
-
-async fn list(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<Vec<peer::SnapshotFile>> {
-    blocking(move || {
-        let mut names = disk.list(&dir)?;
-        names.sort();
-        let describe = |name: String| Ok(peer::SnapshotFile { size: disk.open(&dir.join(&name))?.size()?, name });
-        names.into_iter().map(describe).collect()
-    })
-    .await
 }

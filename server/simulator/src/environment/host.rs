@@ -109,7 +109,7 @@ impl recovery::Host for Host {
         peer_url.as_str() == url(self.interface.host_id)
     }
 
-    async fn serve_during<T>(&self, _: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+    async fn serve_during<T>(&self, _: waiting::Waiting, process_id: ProcessId, work: impl Future<Output = T>) -> T {
         let handler = waiting::peer_handler(process_id, Default::default());
         let serve =
             |socket| listener::serve_connection(socket, listener_options(), handler.clone(), Arc::<Totals>::default());
