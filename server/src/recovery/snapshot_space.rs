@@ -5,7 +5,7 @@
 
 use std::io;
 
-use quorate_consensus::{self as consensus, FetchError, SnapshotOffer, SnapshotShortage};
+use quorate_consensus::{self as consensus, FetchError, SnapshotError, SnapshotOffer, SnapshotShortage};
 use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_machine::threads;
@@ -20,7 +20,8 @@ use super::{Error, Host, Recovery};
 const WORKING_BYTES: u64 = 100 << 20;
 
 pub enum FetchOutcome {
-    Fetched,
+    /// The data is ready for another inspection.
+    Done,
     Removed,
     /// No member has sent a snapshot. Holds their errors.
     NotYet(String),
@@ -64,10 +65,10 @@ impl<H: Host> Recovery<'_, H> {
         Ok(true)
     }
 
-    /// Asks each member in turn for a snapshot. Deletes the store only once one is on offer.
+    /// Asks each member in turn for a snapshot. Deletes the store only once one is on offer that fits in its place.
     pub(super) async fn fetch_store(&self, surviving: &SurvivingState) -> Result<FetchOutcome, Error> {
         let Some(OutdatedStore { applied, leader }) = self.data_dir.outdated_store()? else {
-            return Ok(FetchOutcome::Fetched);
+            return Ok(FetchOutcome::Done);
         };
         let (identity, committed) = (surviving.identity, applied.max(surviving.committed));
         let mut members = Vec::from_iter(self.members(surviving).await);
@@ -78,24 +79,43 @@ impl<H: Host> Recovery<'_, H> {
         for (id, peer_urls) in members {
             let offer = SnapshotOffer::request(identity, (id, &peer_urls), committed, self.timing(), self.dial.clone());
             let fetched = match offer.await {
-                Ok(offer) => {
-                    tracing::warn!(from = format!("{id:x}"), "deleting the outdated store, and fetching a snapshot");
-                    self.data_dir.clear_store()?;
-                    offer.install(self.open_store().await?.1, self.data_dir.member()).await
-                }
+                Ok(offer) => self.replace_store(offer).await?,
                 Err(error) => Err(error),
             };
             match fetched {
-                Ok(()) => return Ok(FetchOutcome::Fetched),
+                Ok(()) => return Ok(FetchOutcome::Done),
                 Err(FetchError::Removed) => return Ok(FetchOutcome::Removed),
                 Err(error) => reasons.push(format!("{id:x}: {}", error_chain(&error))),
             }
+        }
+        if self.open_store().await.is_ok_and(|(store, _)| store.applied().index > 0) {
+            // With its store, the member can at least vote and serve reads. The leader's next snapshot starts over.
+            tracing::warn!(
+                ?reasons,
+                "no member sends a snapshot that fits, so this one starts with its outdated store"
+            );
+            self.data_dir.clear_outdated_store()?;
+            return Ok(FetchOutcome::Done);
         }
         Ok(FetchOutcome::NotYet(if reasons.is_empty() {
             "no other member responds".into()
         } else {
             reasons.join("; ")
         }))
+    }
+
+    async fn replace_store(&self, offer: SnapshotOffer) -> Result<Result<(), FetchError>, Error> {
+        let (disk, dir) = (self.data_dir.disk(), self.data_dir.member());
+        // After the deletion, the transfer checks the space itself, and counts the files of an earlier attempt.
+        if let Ok(store_bytes @ WORKING_BYTES..) = dir_size(disk, &self.data_dir.store()) {
+            let available = disk.free_bytes(dir).unwrap_or(u64::MAX).saturating_add(store_bytes);
+            if let missing_bytes @ 1.. = offer.bytes().saturating_sub(available) {
+                return Ok(Err(SnapshotError::NoSpace { missing_bytes }.into()));
+            }
+            tracing::warn!("deleting the outdated store, and fetching a snapshot");
+        }
+        self.data_dir.clear_store()?;
+        Ok(offer.install(self.open_store().await?.1, dir).await)
     }
 }
 

@@ -114,7 +114,7 @@ impl<H: Host> Recovery<'_, H> {
                     }
                 }
                 (RecoveryAction::FetchStore, Some(surviving)) => match self.fetch_store(surviving).await? {
-                    FetchOutcome::Fetched => {}
+                    FetchOutcome::Done => {}
                     FetchOutcome::Removed => {
                         self.data_dir.mark_removed()?;
                         return Ok(StartOutcome::Removed);

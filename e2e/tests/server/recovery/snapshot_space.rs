@@ -3,42 +3,63 @@
 use std::time::Duration;
 
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::volume::Volume;
 use quorate_e2e::wait::{self, Check};
 
 use super::full_disk::put_until_accepted;
 use crate::history::start_on_small_disks;
 
 const KEYS: usize = 440;
+const FETCHING: &str = "deleting the outdated store";
 
-/// A second member is down, so a replacement couldn't commit.
+/// The leader stays the same, and still means to send a snapshot when the member has fetched one.
 #[tokio::test]
 #[ignore = "needs root, time"]
-async fn member_whose_store_leaves_no_space_for_a_snapshot_catches_up_and_restores_the_quorum() {
-    let (mut cluster, _volumes) = start_on_small_disks().await;
+async fn member_whose_store_leaves_no_space_for_a_snapshot_fetches_one_and_then_follows_the_log() {
+    let (mut cluster, _volumes) = leave_member_behind().await;
+    cluster.launch(0).unwrap();
+    cluster.member(0).running().unwrap().wait_for_log(FETCHING).await.unwrap();
+    cluster.members()[1].client().await.unwrap().delete("key 1", None).await.unwrap();
+    cluster.common_revision().await.unwrap();
+    check_quorum_without_third_member(&mut cluster).await;
+}
+
+/// A replacement of the member couldn't commit.
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn member_whose_store_leaves_no_space_for_a_snapshot_restores_the_quorum() {
+    let (mut cluster, _volumes) = leave_member_behind().await;
+    cluster.member(2).kill().unwrap();
+    cluster.launch(0).unwrap();
+    check_quorum_without_third_member(&mut cluster).await;
+}
+
+/// Returns a cluster whose member 0 is down, and needs a snapshot that doesn't fit beside its store.
+async fn leave_member_behind() -> (Cluster, Vec<Volume>) {
+    let (mut cluster, volumes) = start_on_small_disks().await;
     let mut client = cluster.members()[1].client().await.unwrap();
     let value = Vec::from_iter(rand::random_iter().take(1 << 20));
     for key in 0..KEYS {
         put_until_accepted(&mut client, &format!("key {key}"), &value).await;
     }
     cluster.check_hashes_match().await.unwrap();
-    let member_id =
-        async |cluster: &Cluster| cluster.members()[0].status().await.unwrap().header().unwrap().member_id();
-    let before = member_id(&cluster).await;
     cluster.member(0).terminate().await.unwrap();
     // More than the leader keeps for a follower.
     for key in (0..KEYS).cycle().take(700) {
         put_until_accepted(&mut client, &format!("key {key}"), &value).await;
     }
-    cluster.member(2).terminate().await.unwrap();
-    cluster.launch(0).unwrap();
-    wait::slowly_until("a quorum", Duration::from_secs(120), async || {
-        let deleted = client.delete("key 0", None).await;
-        Ok(deleted.map_or_else(|error| Check::Pending(error.to_string()), |_| Check::Ready(())))
-    })
-    .await
-    .unwrap();
+    cluster.transfer_leadership(1).await.unwrap();
+    (cluster, volumes)
+}
+
+async fn check_quorum_without_third_member(cluster: &mut Cluster) {
+    if cluster.members()[2].is_started() {
+        cluster.member(2).kill().unwrap();
+    }
+    let mut client = cluster.members()[1].client().await.unwrap();
+    let delete = async || Ok(Check::from_result(client.delete("key 0", None).await));
+    wait::slowly_until("a quorum", Duration::from_secs(120), delete).await.unwrap();
     cluster.check_hashes_match().await.unwrap();
-    assert_eq!(member_id(&cluster).await, before);
     let log = cluster.member(0).running().unwrap().log();
-    assert!(log.contains("deleting the outdated store"), "{log}");
+    assert!(log.matches(FETCHING).count() == 1 && !log.contains("this member was replaced"), "{log}");
 }

@@ -9,6 +9,7 @@ use quorate_format::position::Position;
 use quorate_machine::threads;
 use quorate_member::identity::Identity;
 use quorate_proto::peer;
+use quorate_proto::peer::snapshot_chunk::Chunk;
 use quorate_store::{self as store, Writer};
 use quorate_tls::net::dial::Dialer;
 use tokio::sync::mpsc;
@@ -38,6 +39,7 @@ pub enum FetchError {
 /// A snapshot that another member is ready to send.
 pub struct SnapshotOffer {
     requests: mpsc::Sender<peer::FetchRequest>,
+    head: peer::SnapshotChunk,
     chunks: Streaming<peer::SnapshotChunk>,
     stall: Duration,
 }
@@ -58,17 +60,27 @@ impl SnapshotOffer {
         let (requests, later) = mpsc::channel(1);
         let request = transport.request(source, tokio_stream::once(first).chain(ReceiverStream::new(later)));
         let stall = timing.snapshot_stall;
-        match tokio::time::timeout(stall, client.fetch_snapshot(request)).await.unwrap_or_else(|_| Err(stalled())) {
-            Ok(response) => Ok(Self { requests, chunks: response.into_inner(), stall }),
+        let opening = async {
+            let mut chunks = client.fetch_snapshot(request).await?.into_inner();
+            Ok((chunks.message().await?.unwrap_or_default(), chunks))
+        };
+        match tokio::time::timeout(stall, opening).await.unwrap_or_else(|_| Err(stalled())) {
+            Ok((head, chunks)) => Ok(Self { requests, head, chunks, stall }),
             Err(status) if status.metadata().contains_key(REMOVED_HEADER) => Err(FetchError::Removed),
             Err(status) => Err(FetchError::Refused(status.to_string())),
         }
     }
 
+    pub fn bytes(&self) -> u64 {
+        let Some(Chunk::Head(head)) = &self.head.chunk else { return 0 };
+        head.files.iter().map(|file| file.size).fold(0, u64::saturating_add)
+    }
+
     /// Receives the snapshot below `dir`, and replaces the store with it.
     pub async fn install(self, mut writer: Writer, dir: &Path) -> Result<(), FetchError> {
-        let (Self { requests, chunks, stall }, store) = (self, writer.store());
-        let chunks = Box::pin(chunks.timeout(stall).map(|chunk| chunk.unwrap_or_else(|_| Err(stalled()))));
+        let (Self { requests, head, chunks, stall }, store) = (self, writer.store());
+        let chunks = chunks.timeout(stall).map(|chunk| chunk.unwrap_or_else(|_| Err(stalled())));
+        let chunks = Box::pin(tokio_stream::once(Ok(head)).chain(chunks));
         let incoming = snapshot::start(chunks, store.disk(), dir).await?;
         let kept = Some(peer::SnapshotKept { files: incoming.reused_files().to_vec() });
         // If the sender is gone, the next chunk has the reason.

@@ -7,6 +7,7 @@ mod append_stream;
 mod connections;
 pub(crate) mod forward;
 pub mod framed;
+mod instead_of_snapshot;
 mod locate;
 pub(crate) mod network;
 pub(crate) mod probe;

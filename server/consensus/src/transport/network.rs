@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 use super::append_stream::{Protocol, pipeline, pull_in_tasks};
 use super::framed::appends::Upgrade;
 use super::framed::{appends, commits};
+use super::instead_of_snapshot::Follower;
 use super::{Traffic, Transport, snapshot, wire};
 use crate::integrity::fork;
 use crate::observer::Direction;
@@ -86,6 +87,25 @@ impl Network {
         call: impl Future<Output = Result<T, tonic::Status>>,
     ) -> Result<T, tonic::Status> {
         call.await.inspect_err(|status| self.transport.handle_rejection(self.target, status))
+    }
+
+    async fn send_entries_or_snapshot(
+        &self,
+        client: PeerClient<Channel>,
+        vote: Vote,
+        snapshot: Snapshot,
+    ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        let Self { transport, target, peer_urls, .. } = self;
+        let committed = types::position_or_start(snapshot.meta.last_log_id.as_ref());
+        let follower = Follower { transport, id: *target, peer_urls, vote, committed };
+        // After an error, the snapshot either fails too, or makes the entries needless.
+        if let Some(wal) = transport.integrity().wal()
+            && follower.catch_up(wal).await.unwrap_or_default()
+        {
+            return Ok(SnapshotResponse::new(vote));
+        }
+        let transfer = transport.start_snapshot_transfer(*target, Direction::Send);
+        snapshot::send(transport, client, *target, vote, snapshot).await.inspect(|_| transfer.succeeded())
     }
 
     /// Waits after a failed snapshot transfer until the follower is responsive. Each attempt needs a new checkpoint,
@@ -259,9 +279,8 @@ impl RaftNetworkV2<C> for Network {
                 tokio::time::sleep(CHECKPOINT_RETRY_DELAY).await;
                 return Err(StreamingError::Unreachable(Unreachable::from_string("the store could not be copied")));
             }
-            let transfer = self.transport.start_snapshot_transfer(self.target, Direction::Send);
             let last = types::position_or_start(snapshot.meta.last_log_id.as_ref());
-            let sent = snapshot::send(&self.transport, client, self.target, vote, snapshot).await;
+            let sent = self.send_entries_or_snapshot(client, vote, snapshot).await;
             // Remember that the follower has acknowledged the entries in the snapshot. openraft never resends them, so
             // a follower that later loses them must be told that it has lost data.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
@@ -271,10 +290,7 @@ impl RaftNetworkV2<C> for Network {
                     last.index,
                 );
             }
-            if sent.is_ok() {
-                transfer.succeeded();
-            } else {
-                drop(transfer);
+            if sent.is_err() {
                 self.pause_snapshots().await;
             }
             sent
