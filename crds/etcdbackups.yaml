@@ -469,9 +469,19 @@ spec:
                     description: Number of backups.
                     format: int64
                     type: integer
+                  liveTimelines:
+                    description: Number of timelines in the store that no recovery has replaced.
+                    format: int64
+                    nullable: true
+                    type: integer
                   oldest:
                     description: ID of the oldest backup.
                     type: string
+                  pruned:
+                    description: IDs of the backups that this one's retention has deleted. A long list is cut short.
+                    items:
+                      type: string
+                    type: array
                   storedSize:
                     description: Total size of all backups.
                     type: string

@@ -680,6 +680,11 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              liveTimelines:
+                description: Number of timelines in the store that no recovery has replaced. With more than one, a restore waits for a choice.
+                format: int64
+                nullable: true
+                type: integer
               message:
                 description: Human-readable progress, or what blocks backups and how to fix it.
                 nullable: true

@@ -908,7 +908,9 @@ spec:
                         - message: 'encryption: give either recipients or allowPlaintext'
                           rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
                       select:
-                        description: Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
+                        description: |-
+                          Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the last recorded state
+                          in `store`, or to the backup that `backupName` names.
                         nullable: true
                         properties:
                           id:
@@ -937,7 +939,7 @@ spec:
                         x-kubernetes-validations:
                         - message: 'select: give either revision or time, or latest'
                           rule: '[has(self.revision), has(self.time), has(self.latest) && self.latest].filter(given, given).size() <= 1'
-                        - message: 'select.time: give a time that has passed, or leave it out for the newest backup'
+                        - message: 'select.time: give a time that has passed, or leave it out for the latest state'
                           rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
                       snapshot:
                         description: |-

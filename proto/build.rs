@@ -46,13 +46,14 @@ const DESCRIBED: [&str; 8] = [
     "v3lockpb/v3lock.proto",
 ];
 
-const BOTH_SIDES: [&str; 6] = [
+const BOTH_SIDES: [&str; 7] = [
     "grpc/health/v1/health.proto",
     "quorate/insight.proto",
     "quorate/peer.proto",
     "quorate/policy.proto",
     "quorate/takeover.proto",
     "quorate/tenants.proto",
+    "quorate/timeline.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

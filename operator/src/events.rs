@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::crd::condition::{self, Reason};
 use crate::crd::maintenance::{UpdatePhase, UpdateStatus};
 use crate::crd::member::Leaves;
-use crate::crd::status::{Incident, Phase};
+use crate::crd::status::{Incident, Phase, RestoredStatus};
 use crate::crd::v1alpha1::{EtcdCluster, EtcdClusterStatus, EtcdMember};
 use crate::observe::World;
 use crate::observe::world::AuthOutcome;
@@ -55,6 +55,18 @@ pub fn for_decision(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClus
         let note =
             format!("the update of the operator's defaults has failed, and no other cluster will start it: {why}");
         events.push(event(EventType::Warning, "UpdateFailed", "Observe", &note, None));
+    }
+    if let Some(RestoredStatus { revision, time, .. }) =
+        after.restored.as_ref().filter(|_| after.restored != before.restored)
+    {
+        let time = time.as_ref().map(|time| format!("{time}, ")).unwrap_or_default();
+        events.push(event(
+            EventType::Normal,
+            "Restored",
+            "Observe",
+            &format!("restored to {time}revision {revision}"),
+            None,
+        ));
     }
     events.extend(for_risks(cluster, &before, after));
     for member in &after.members {

@@ -42,6 +42,16 @@ package!(/** Usage by prefix, load by client, the audit log. */ insight, "both_s
 package!(/** Prefix quotas, user limits, leader priorities. */ policy, "both_sides", "quorate.policy");
 package!(/** The takeover of a running etcd cluster. */ takeover, "both_sides", "quorate.takeover");
 package!(/** Quotas and limits with all their maxima. */ tenants, "both_sides", "quorate.tenants");
+package!(/** Which history a cluster has, and which one that continues. */ timeline, "both_sides", "quorate.timeline");
+
+impl timeline::Timeline {
+    /// Its key in the bucket `cluster` of a snapshot. etcd keeps this row, but never reads it.
+    pub const KEY: &[u8] = b"quorateTimeline";
+    /// Its header in a response to `Status`.
+    pub const HEADER: &str = "quorate-timeline-bin";
+    /// How far a recovery raises the revision by default. No cluster loses that many.
+    pub const BUMP: i64 = 1_000_000_000;
+}
 
 /// `FileDescriptorSet` of etcd's services. It contains the methods with their HTTP paths, the messages, and the
 /// comments.

@@ -15,10 +15,9 @@
 {{- $dataDir = replace "$(MY_POD_NAME)" $pod .value }}
 {{- end }}
 {{- end }}
-{{- /* The new cluster's ID derives from the token. It must be new, to keep the backups of two histories apart. */}}
+{{- /* A new token gives a new timeline, even if the same state is restored again. */}}
 {{- $args := list "restore" (print "--data-dir=" $dataDir) (print "--name=" $pod) (print "--initial-cluster=" $pod "=" $url)
-  (print "--initial-advertise-peer-urls=" $url) (print "--initial-cluster-token=" $id "-" $.Release.Revision)
-  "--bump-revision=1000000000" "--bump-above-store" "--mark-compacted" }}
+  (print "--initial-advertise-peer-urls=" $url) (print "--initial-cluster-token=" $id "-" $.Release.Revision) }}
 {{- if ne $id "latest" }}
 {{- $args = append $args (print "--id=" $id) }}
 {{- end }}

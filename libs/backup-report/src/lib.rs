@@ -35,6 +35,9 @@ pub struct Report {
     /// The backups that remain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catalogue: Option<Summary>,
+    /// Number of timelines in the store that no recovery has replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub live_timelines: Option<usize>,
 }
 
 /// An excerpt of a backup's manifest, which describes the fields.
@@ -45,6 +48,8 @@ pub struct Backup {
     pub cluster_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub timeline: String,
     pub revision: i64,
     pub compact_revision: i64,
     pub keys: u64,

@@ -29,6 +29,8 @@ pub struct Contents<'a> {
     pub changes: Option<&'a mut dyn Changes>,
     /// Number to add to the latest revision. The resulting revision is marked as compacted.
     pub bump_revision: Option<u64>,
+    /// Without `bump_revision`: marks this revision as compacted, and raises the latest revision to it.
+    pub compact_at: Option<i64>,
     /// Selects rows of the bucket `key` to leave out, because the compaction after the bump would remove them.
     pub is_superseded: Option<RowFilter<'a>>,
     /// Raises the remaining TTL of every lease to this, in seconds. It counts from the first election.
@@ -118,7 +120,8 @@ pub(crate) fn copy(
     contents: Contents<'_>,
     progress: &mut dyn FnMut(usize),
 ) -> Result<RestoreStats, Error> {
-    let Contents { last_revision, changes, bump_revision, is_superseded, remaining_ttl_s, mut replaced } = contents;
+    let Contents { last_revision, changes, bump_revision, compact_at, is_superseded, remaining_ttl_s, mut replaced } =
+        contents;
     let mut meta = all_rows(snapshot, "meta")?;
     let compacted = compacted(&meta)?;
     if let Some(wanted) = last_revision.filter(|wanted| *wanted < compacted) {
@@ -163,10 +166,13 @@ pub(crate) fn copy(
         bumped: None,
     };
     written.bumped = bumped(written.latest, bump_revision)?;
-    if let Some(bumped) = written.bumped {
-        // Bump the revision as etcd does, by adding a placeholder row with an empty value at the new revision.
-        rows.put(KEY_BUCKET, &Revision::new(bumped, 0).to_bytes(), &[])?;
-        meta.insert(b"scheduledCompactRev".to_vec(), Revision::new(bumped, 0).to_bytes().to_vec());
+    if let Some(revision) = written.bumped.or(compact_at) {
+        let key = Revision::new(revision, 0).to_bytes();
+        if revision > written.latest {
+            // Bump the revision as etcd does, by adding a placeholder row with an empty value at the new revision.
+            rows.put(KEY_BUCKET, &key, &[])?;
+        }
+        meta.insert(b"scheduledCompactRev".to_vec(), key.to_vec());
     }
 
     leases.write(snapshot, rows, remaining_ttl_s)?;

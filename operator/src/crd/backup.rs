@@ -48,4 +48,12 @@ pub struct Catalogue {
 
     /// Total size of all backups.
     pub stored_size: String,
+
+    /// IDs of the backups that this one's retention has deleted. A long list is cut short.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pruned: Vec<String>,
+
+    /// Number of timelines in the store that no recovery has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub live_timelines: Option<i64>,
 }

@@ -182,11 +182,19 @@ impl World {
         self.cluster.policy().and_then(|(_, managed)| managed.leader_priorities.get(&entry.name).copied()).unwrap_or(1)
     }
 
+    fn fetch_report(&self) -> Option<serde_json::Value> {
+        let output = self.members.iter().filter_map(|member| member.pod.as_ref()).find_map(pod::fetch_message)?;
+        output.lines().rev().find_map(|line| serde_json::from_str(line).ok())
+    }
+
     /// Returns the report of the init container that restored the first member's data.
     pub fn restore_report(&self) -> Option<serde_json::Value> {
-        let output = self.members.iter().filter_map(|member| member.pod.as_ref()).find_map(pod::fetch_message)?;
-        let report: serde_json::Value = output.lines().rev().find_map(|line| serde_json::from_str(line).ok())?;
-        report.get("restored").cloned()
+        self.fetch_report()?.get("restored").cloned()
+    }
+
+    /// Returns whether that container has found nothing to restore.
+    pub fn is_store_empty(&self) -> bool {
+        self.fetch_report().is_some_and(|report| report["empty"] == true)
     }
 
     pub fn restore_warning(&self) -> Option<String> {

@@ -23,6 +23,10 @@ pub fn find(world: &World) -> Vec<(&'static str, String)> {
     if let Some(warning) = world.restore_warning().filter(|_| status.is_none_or(|one| one.restore_warning.is_none())) {
         found.push(("PointInTime", warning));
     }
+    // The status gets the cluster's ID in this reconcile, so the event isn't repeated.
+    if world.is_store_empty() && world.etcd.view().is_some() && status.is_none_or(|one| one.cluster_id.is_none()) {
+        found.push(("StoreEmpty", "the store was empty, so the cluster has started without data".to_owned()));
+    }
     found
 }
 

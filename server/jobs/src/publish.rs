@@ -13,7 +13,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration:
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Proposes the attributes until they are committed, which requires a quorum. Proposes nothing if the cluster already
-/// has them.
+/// has them. The first member of a new cluster to do so also names its timeline.
 pub async fn publish_attributes(raft: &consensus::Handle, store: &Store, name: &str, client_urls: Vec<String>) {
     let member_id = raft.identity().member_id;
     let attrs = membershippb::Attributes { name: name.to_owned(), client_urls };
@@ -25,7 +25,9 @@ pub async fn publish_attributes(raft: &consensus::Handle, store: &Store, name: &
             return;
         }
         let request = membershippb::ClusterMemberAttrSetRequest { member_id, member_attributes: Some(attrs.clone()) };
-        let request = pb::InternalRaftRequest { cluster_member_attr_set: Some(request), ..Default::default() };
+        let timeline_nonce = if store.member_attributes().is_empty() { rand::random() } else { 0 };
+        let request =
+            pb::InternalRaftRequest { cluster_member_attr_set: Some(request), timeline_nonce, ..Default::default() };
         match raft.propose(request).await {
             Ok(_) => return,
             Err(consensus::Error::Stopped) => return,

@@ -3,7 +3,9 @@
 //! A new membership entry removes all other members. Uncommitted entries are kept: a quorum may have acknowledged them,
 //! and no peer is left to tell. So a write that seemed to fail may still take effect.
 //!
-//! In a mixed cluster, that entry is also the finalize entry.
+//! If the removed members include voters, a second entry begins a timeline at a much higher revision.
+//!
+//! In a mixed cluster, the membership entry is also the finalize entry.
 //!
 //! The flag often stays in a settings file. Applied at some later start, it would discard the writes that this member
 //! has missed by then. So one start uses it up: see [`ForceFlag`].
@@ -19,6 +21,7 @@ use quorate_machine::mark;
 use quorate_member::data_dir::{self, DataDir};
 use quorate_member::identity::Identity;
 use quorate_store::Store;
+use quorate_store::apply::ForcedRecovery;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, completion};
 use tokio::time::Instant;
 
@@ -91,7 +94,7 @@ impl<H: Host> Recovery<'_, H> {
         }
         let peer_urls = to_strings(&self.config.advertise_peer_urls);
         let last = wal.last();
-        force_new_cluster(wal, members, identity.member_id, peer_urls, finalizes).await?;
+        force_new_cluster(wal, members, identity, peer_urls, finalizes).await?;
         let removed = members.iter().map(|member| member.id).filter(|id| *id != identity.member_id);
         Ok(self.data_dir.mark_forced(removed, last)?)
     }
@@ -173,7 +176,7 @@ impl<H: Host> Recovery<'_, H> {
 async fn force_new_cluster(
     wal: &Wal,
     members: &[consensus::Member],
-    member_id: u64,
+    Identity { cluster_id, member_id }: Identity,
     peer_urls: Vec<String>,
     finalizes: bool,
 ) -> Result<(), Error> {
@@ -191,17 +194,27 @@ async fn force_new_cluster(
             consensus::membership_entry(vec![(member_id, own.map_or(peer_urls, |own| own.peer_urls.clone()), false)])?;
         mark!("recovery: forced cluster removes the other members");
         let position = Position::new(term, wal.last().index + 1);
+        let mut entries = vec![wal::Entry { kind: EntryKind::ConfChangeV2, position, data }];
+        // Without a readable membership, there may have been any number of them.
+        let drops_voters =
+            members.is_empty() || members.iter().any(|member| member.id != member_id && !member.is_learner);
+        if drops_voters {
+            let data = ForcedRecovery { cluster_id, nonce: rand::random() }.to_entry();
+            let position = Position::new(term, position.index + 1);
+            entries.push(wal::Entry { kind: EntryKind::Normal, position, data });
+        }
         let (done, written) = completion();
-        wal.append(vec![wal::Entry { kind: EntryKind::ConfChangeV2, position, data }], done).await?;
+        wal.append(entries, done).await?;
         written.await.map_err(Error::Force)?;
         let removed = members.iter().filter(|member| member.id != member_id).map(|member| format!("{:x}", member.id));
         tracing::warn!(
             local_member_id = format!("{member_id:x}"),
             removed_members = removed.collect::<Vec<_>>().join(","),
+            bumps_revision = drops_voters,
             "--force-new-cluster: this member is now the only one; the removed members stop when they reach it"
         );
     }
-    // Commit the entry now. Startup applies it before serving peers, so removed members are rejected from their first
+    // Commit the entries now. Startup applies them before serving peers, so removed members are rejected from their first
     // RPC.
     save_state(wal, HardState { commit: wal.last().index, ..state }).await
 }

@@ -680,6 +680,6 @@ mod tests {
         let (data_dir, list) = (DataDir::open(dir.path()).unwrap(), cluster_with_offline_peer(dir.path()));
         run_through(Position::new(1, 1), &data_dir, dir.path(), &list).await;
         let OpenedMember { wal, .. } = start(&data_dir, dir.path(), &format!("{list} {FORCE}")).await;
-        assert_eq!((wal.last(), wal.state().unwrap().commit), (Position::new(2, 2), 2));
+        assert_eq!((wal.last(), wal.state().unwrap().commit), (Position::new(2, 3), 3));
     }
 }

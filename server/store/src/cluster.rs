@@ -1,10 +1,11 @@
-//! Attributes of the members (names and client URLs), IDs of removed members, and the cluster version.
+//! Attributes of the members (names and client URLs), IDs of removed members, the cluster version and the timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::membershippb::Attributes;
+use quorate_proto::timeline::Timeline;
 
 /// A downgrade in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,7 @@ pub(super) struct Cluster {
     pub(super) removed: BTreeSet<u64>,
     pub(super) version: Option<String>,
     pub(super) downgrade: Option<Downgrade>,
+    pub(super) timeline: Option<Timeline>,
 }
 
 pub(super) fn member_key(id: u64) -> Bytes {

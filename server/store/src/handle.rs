@@ -14,6 +14,7 @@ use quorate_proto::membershippb::Attributes;
 use quorate_proto::policy::QuotaStatus;
 use quorate_proto::served::etcdserverpb::response_op::Response;
 use quorate_proto::served::etcdserverpb::{self as pb};
+use quorate_proto::timeline::Timeline;
 
 use super::apply::Writer;
 use super::auth::{AuthStore, Tokens};
@@ -316,6 +317,11 @@ impl Store {
     /// Returns the downgrade in progress, if there is one.
     pub fn downgrade(&self) -> Option<Downgrade> {
         self.shared.cluster().downgrade.clone()
+    }
+
+    /// Returns `None` if the cluster began on etcd or on release 0.2.0, and hasn't been recovered since.
+    pub fn timeline(&self) -> Option<Timeline> {
+        self.shared.cluster().timeline.clone()
     }
 
     /// Waits until the compactor has removed the rows of the compaction at `revision`. Returns an error if a file of

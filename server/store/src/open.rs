@@ -9,6 +9,7 @@ use quorate_machine::mark;
 use quorate_proto::authpb::Role;
 use quorate_proto::membershippb::Attributes;
 use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::timeline::Timeline;
 
 use super::auth::{AuthStore, name, row};
 use super::backend::{Backend, Family, View, try_scan};
@@ -78,6 +79,8 @@ fn restore_meta(state: &mut State, backend: &dyn Backend) -> Result<Option<meta:
         .map(|row| meta::decode_string(meta::DOWNGRADE, &row))
         .transpose()?
         .map(|target_version| Downgrade { target_version });
+    let timeline = get_meta(meta::TIMELINE)?.map(Timeline::decode).transpose();
+    cluster.timeline = timeline.map_err(|_| meta::corrupt(meta::TIMELINE))?;
     Ok(applied)
 }
 

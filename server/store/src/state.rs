@@ -188,6 +188,8 @@ pub(super) mod meta {
     /// Names the part of the [index log](crate::index_log) that matches the key rows.
     pub const INDEX_LOG: &str = "index_log";
     pub const CLUSTER_VERSION: &str = "cluster_version";
+    /// Contains the cluster's [`Timeline`](quorate_proto::timeline::Timeline), if it has one.
+    pub const TIMELINE: &str = "timeline";
     /// Contains the target version of the downgrade in progress.
     pub const DOWNGRADE: &str = "downgrade";
     /// Contains the [`Checksum`] after the last applied entry. Written with every batch.

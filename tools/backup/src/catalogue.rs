@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
+use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
@@ -10,10 +11,12 @@ use object_store::{ObjectMeta, ObjectStore};
 use quorate_backup_report::Summary;
 use serde::Deserialize;
 
-use crate::changes::{ChunkName, HistoryId, Period, Survey, access_names, access_path};
+use crate::changes::{ChunkName, Period, Survey, access_names, access_path};
+use crate::codec::DecryptionKeys;
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
 use crate::report::{Failure, Reason};
 use crate::retention::{self, Retention};
+use crate::timeline::{Origin, Overview, TimelineId, tree};
 use crate::{layout, store};
 
 /// Maximum number of backups in a listing. Each takes about 500 bytes of memory without its list of parts.
@@ -121,7 +124,7 @@ pub async fn read(store: &dyn ObjectStore, id: &str) -> Result<Manifest, Error> 
 
 /// Lists the backups of one cluster, or of all. Unreadable manifests are counted and don't cause an error.
 pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<Listing, Error> {
-    let mut listed = store.list(Some(&Path::from(layout::BACKUPS)));
+    let mut listed = store::list(store, layout::BACKUPS);
     let mut entries = Vec::new();
     let (mut unreadable, mut newest_unreadable) = (0, None);
     let mut committed = BTreeSet::new();
@@ -209,6 +212,8 @@ pub struct PruneOutcome {
     pub ids: Vec<String>,
     /// The remaining backups of the cluster, in all its branches.
     pub remaining: Listing,
+    /// The number of timelines that no recovery has replaced. With more than one, a restore asks which to use.
+    pub live_timelines: usize,
     /// The last deletion error, caused for example by an object lock.
     pub failure: Option<Failure>,
 }
@@ -232,53 +237,60 @@ pub enum Scope<'a> {
 
 /// Deletes expired backups, abandoned uploads, and change log chunks that no remaining backup needs.
 ///
-/// Backups are grouped by cluster, branch (a clone with the same cluster ID) and series (such as a schedule), and
-/// `retention` applies to each group separately. If `retention` names a series, only that series is pruned, and backups
-/// without a series count as part of it.
+/// Backups are grouped by timeline and series (such as a schedule), and `retention` applies to each group separately.
+/// Those of a replaced timeline join the groups of its [heir](tree::heirs). If `retention` names a series, only that
+/// series is pruned, and backups without a series count as part of it.
 pub async fn prune(
-    store: &dyn ObjectStore,
+    store: &Arc<dyn ObjectStore>,
+    keys: &DecryptionKeys,
     scope: Scope<'_>,
     retention: Retention,
     now: Timestamp,
-) -> Result<PruneOutcome, Error> {
+) -> Result<PruneOutcome, Failure> {
+    let (Overview { backups: mut listed, origins, timelines, .. }, store) =
+        (Overview::read(store, keys).await?, &**store);
+    let heirs = tree::heirs(&timelines, now);
+    let needed = needed_by_descendants(&listed, &origins, |id| heirs.contains_key(id));
+    let group_of = |entry: &Entry| {
+        let own = entry.manifest.timeline_id();
+        heirs.get(&own).map_or(own, |heir| (*heir).clone())
+    };
     let (cluster_id, branch) = match scope {
         Scope::All => (None, None),
         Scope::Cluster(cluster_id) => (Some(cluster_id), None),
         Scope::Branch(cluster_id, branch) => (Some(cluster_id), Some(branch)),
     };
-    let is_in_scope = |entry: &&Entry| branch.is_none_or(|branch| branch == entry.manifest.branch.as_deref());
-    let mut listed = list(store, cluster_id).await?;
-    // The oldest backup of each history comes last, and wins.
+    let is_in_scope = |entry: &&Entry| branch.is_none_or(|branch| branch == group_of(entry).branch.as_deref());
+    listed.entries.retain(|entry| {
+        cluster_id.is_none_or(|id| id == entry.manifest.cluster_id || id == format!("{:x}", group_of(entry).cluster_id))
+    });
+    // The oldest backup of each timeline comes last, and wins.
     let in_scope = listed.entries.iter().filter(is_in_scope);
     let mut starts = BTreeMap::new();
-    starts.extend(in_scope.map(|entry| (HistoryId::of(&entry.manifest), entry.time)));
-    for (history, oldest) in starts {
-        if let Err(failure) = note_start(store, &history, oldest).await {
+    starts.extend(in_scope.map(|entry| (entry.manifest.timeline_id(), entry.time)));
+    for (timeline, oldest) in &starts {
+        if let Err(failure) = note_start(store, timeline, *oldest).await {
             tracing::warn!(error = failure.message, "can't store since when the cluster has backups");
         }
     }
-    let mut pruned = PruneOutcome::default();
-    for id in expired_ids(listed.entries.iter().filter(is_in_scope), &retention, now) {
-        if pruned.record_result(delete(store, &id).await) {
+    let live_timelines = tree::live_ends(&Vec::from_iter(&timelines)).len();
+    let mut pruned = PruneOutcome { live_timelines, ..PruneOutcome::default() };
+    for id in expired_ids(listed.entries.iter().filter(is_in_scope), group_of, &retention, now) {
+        if !needed.contains(&id) && pruned.record_result(delete(store, &id).await) {
             listed.entries.retain(|entry| entry.manifest.id != id);
             pruned.ids.push(id);
         }
-    }
-    let mut oldest = BTreeMap::new();
-    for Entry { manifest, .. } in listed.entries.iter().filter(is_in_scope) {
-        let (revision, started) = oldest.entry(manifest.history()).or_insert((manifest.revision, manifest.started));
-        (*revision, *started) = (manifest.revision.min(*revision), manifest.started.min(*started));
     }
     // Deletes the change log chunks that precede the oldest remaining backup, including chunks that an earlier run
     // failed to delete. This is skipped if any manifest is unreadable: that backup's revision is unknown, so it may
     // need any chunk.
     if listed.unreadable == 0 {
-        for ((cluster_id, branch), (revision, started)) in oldest {
-            let prefix = layout::changes_prefix(cluster_id, branch);
-            if let Err(failure) = delete_access_before(store, &prefix, revision, started).await {
+        let backups: Vec<_> = listed.entries.iter().map(|entry| &entry.manifest).collect();
+        let inherited = heirs.iter().filter(|(_, heir)| starts.contains_key(heir)).map(|(timeline, _)| *timeline);
+        for timeline in BTreeSet::from_iter(starts.keys().chain(inherited)) {
+            if let Err(failure) = prune_changes(store, timeline, &origins, &backups).await {
                 pruned.failure = Some(failure);
             }
-            pruned.record_result(delete_changes_up_to(store, prefix, revision).await);
         }
     }
     for id in abandoned_ids(store, now).await? {
@@ -287,14 +299,49 @@ pub async fn prune(
     Ok(PruneOutcome { remaining: listed, ..pruned })
 }
 
+/// Deletes the recorded changes of `timeline` that none of the remaining `backups` leads to.
+async fn prune_changes(
+    store: &dyn ObjectStore,
+    timeline: &TimelineId,
+    origins: &BTreeMap<TimelineId, Origin>,
+    backups: &[&Manifest],
+) -> Result<(), Failure> {
+    let own = || backups.iter().filter(|backup| backup.timeline_id() == *timeline);
+    match own().map(|backup| backup.revision).min().zip(own().map(|backup| backup.started).min()) {
+        Some((revision, started)) => {
+            let access = delete_access_before(store, &timeline.prefix(), revision, started).await;
+            delete_changes_up_to(store, timeline.prefix(), revision).await?;
+            access
+        }
+        None if tree::ancestry(timeline, origins, backups).is_some() => Ok(()),
+        None => {
+            // Later timelines find their relatives through the origin.
+            let is_origin = |location: &Path| location.filename() == Some(layout::ORIGIN);
+            Ok(delete_prefix_except(store, &timeline.prefix(), is_origin).await?)
+        }
+    }
+}
+
+/// Returns the IDs of the backups from which timelines without a backup of their own are restored.
+fn needed_by_descendants(
+    listed: &Listing,
+    origins: &BTreeMap<TimelineId, Origin>,
+    has_heir: impl Fn(&TimelineId) -> bool,
+) -> BTreeSet<String> {
+    let backups: Vec<_> = listed.entries.iter().map(|entry| &entry.manifest).collect();
+    let with_backup: BTreeSet<_> = backups.iter().map(|backup| backup.timeline_id()).collect();
+    let dependent = origins.keys().filter(|id| !with_backup.contains(id) && !has_heir(id));
+    dependent.filter_map(|id| Some(tree::ancestry(id, origins, &backups)?.backup.id.clone())).collect()
+}
+
 /// Stores when a cluster first wrote to the store, unless that is done. Otherwise pruning would hide that it ran at the
-/// same time as another one, and `--latest` would take it for that cluster's successor.
-async fn note_start(store: &dyn ObjectStore, history: &HistoryId, oldest_backup: Timestamp) -> Result<(), Failure> {
-    let prefix = format!("{}/{}", history.prefix(), layout::SINCE);
+/// same time as another one, and a restore could take it for that cluster's successor.
+async fn note_start(store: &dyn ObjectStore, timeline: &TimelineId, oldest_backup: Timestamp) -> Result<(), Failure> {
+    let prefix = format!("{}/{}", timeline.prefix(), layout::SINCE);
     if store.list(Some(&Path::from(&*prefix))).try_next().await.map_err(list_error)?.is_some() {
         return Ok(());
     }
-    let log = Survey::list(store, Some(history)).await?.logs.remove(history);
+    let log = Survey::list(store, Some(timeline)).await?.logs.remove(timeline);
     let since = log.map_or(oldest_backup, |log| log.first.stored.min(oldest_backup));
     let name = format!("{prefix}/{}", since.as_millisecond());
     Ok(store::put_new(store, &name, bytes::Bytes::new()).await.map_err(Error::Store)?)
@@ -303,13 +350,14 @@ async fn note_start(store: &dyn ObjectStore, history: &HistoryId, oldest_backup:
 /// Returns the IDs of the backups that `retention` doesn't keep.
 fn expired_ids<'a>(
     newest_first: impl Iterator<Item = &'a Entry>,
+    group_of: impl Fn(&Entry) -> TimelineId,
     retention: &Retention,
     now: Timestamp,
 ) -> Vec<String> {
     let mut groups: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
     for entry in newest_first.filter(|entry| retention.applies_to(entry.manifest.series.as_deref())) {
         let series = entry.manifest.series.as_deref().or(retention.series.as_deref());
-        groups.entry((entry.manifest.history(), series)).or_default().push(entry);
+        groups.entry((group_of(entry), series)).or_default().push(entry);
     }
     let backup = |entry: &&Entry| {
         let Manifest { taken, revision, .. } = entry.manifest;
@@ -359,8 +407,7 @@ async fn delete_prefix_except(
     prefix: &str,
     is_kept: impl Fn(&Path) -> bool,
 ) -> Result<(), Error> {
-    let path = Path::from(prefix);
-    let unused = store.list(Some(&path)).map_err(list_error).try_filter(|object| ready(!is_kept(&object.location)));
+    let unused = store::list(store, prefix).map_err(list_error).try_filter(|object| ready(!is_kept(&object.location)));
     let delete = |object: ObjectMeta| async move { Ok(store::delete(store, &object.location).await?) };
     unused.try_for_each_concurrent(CONCURRENT_DELETES_MAX, delete).await
 }
@@ -372,7 +419,7 @@ async fn abandoned_ids(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<St
     let mut left = Vec::new();
     for prefix in prefixes {
         let id = prefix.filename().unwrap_or_default().to_owned();
-        let mut objects = store.list(Some(&prefix));
+        let mut objects = store::list(store, prefix);
         let mut has_manifest = false;
         let mut newest = Timestamp::MIN;
         while let Some(object) = objects.try_next().await.map_err(list_error)? {
@@ -403,15 +450,13 @@ async fn delete_access_before(
 
 /// Deletes the chunks that end at or before `revision`, the revision of the oldest remaining backup.
 async fn delete_changes_up_to(store: &dyn ObjectStore, prefix: String, revision: i64) -> Result<(), Error> {
-    let path = Path::from(prefix);
     let delete_if_obsolete = |object: ObjectMeta| async move {
         match object.location.filename().and_then(ChunkName::parse) {
             Some(name) if name.last <= revision => store::delete(store, &object.location).await.map_err(Error::Store),
             _ => Ok(()),
         }
     };
-    store
-        .list(Some(&path))
+    store::list(store, prefix)
         .map_err(list_error)
         .try_for_each_concurrent(CONCURRENT_DELETES_MAX, delete_if_obsolete)
         .await
@@ -473,6 +518,15 @@ pub(crate) mod tests {
         list(store, cluster_id).await.unwrap().entries.into_iter().map(|entry| entry.manifest.id).collect()
     }
 
+    async fn prune(
+        store: &InMemory,
+        scope: Scope<'_>,
+        retention: Retention,
+        now: Timestamp,
+    ) -> Result<PruneOutcome, Failure> {
+        super::prune(&(Arc::new(store.clone()) as _), &DecryptionKeys::default(), scope, retention, now).await
+    }
+
     fn keep_last(number: u64) -> Retention {
         Retention { keep_last: Some(number), ..Retention::default() }
     }
@@ -500,7 +554,7 @@ pub(crate) mod tests {
         let old = add(&store, "c1", 2, 20).await;
         let new = add(&store, "c1", 1, 30).await;
         let other = add(&store, "c2", 3, 10).await;
-        write(&store, "newer", "{\"format\": 3, \"id\": \"newer\"}".to_owned()).await;
+        write(&store, "newer", "{\"format\": 4, \"id\": \"newer\"}".to_owned()).await;
         write(&store, "broken", "{".to_owned()).await;
         write(&store, "foreign", to_json(&old)).await;
         store.put(&Path::from("backups/unfinished/a/00000"), "x".into()).await.unwrap();
@@ -509,7 +563,7 @@ pub(crate) mod tests {
         let summary = list(&store, Some("c1")).await.unwrap().summary();
         let stored_bytes = old.stored_bytes() + new.stored_bytes();
         assert_eq!(summary, Summary { count: 2, oldest: old.id, newest: new.id, stored_bytes, unreadable: 3 });
-        assert!(matches!(read(&store, "newer").await, Err(Error::UnsupportedFormat { format: 3, .. })));
+        assert!(matches!(read(&store, "newer").await, Err(Error::UnsupportedFormat { format: 4, .. })));
         assert!(matches!(read(&store, "broken").await, Err(Error::Manifest { .. })));
         assert!(matches!(read(&store, "foreign").await, Err(Error::IdMismatch { .. })));
         assert!(matches!(read(&store, "unfinished").await, Err(Error::Missing(_))));
@@ -559,8 +613,11 @@ pub(crate) mod tests {
         let latency = Duration::from_millis(100);
         let slow =
             ThrottledStore::new(store, ThrottleConfig { wait_delete_per_call: latency, ..ThrottleConfig::default() });
-        let started = Instant::now();
-        assert_eq!(prune(&slow, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().failure, None);
+        let (slow, keys, started) = (Arc::new(slow) as Arc<dyn ObjectStore>, DecryptionKeys::default(), Instant::now());
+        assert_eq!(
+            super::prune(&slow, &keys, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().failure,
+            None
+        );
         assert!(started.elapsed() < 32 * latency, "{:?}", started.elapsed());
         let left: Vec<ObjectMeta> = slow.list(Some(&Path::from("changes"))).try_collect().await.unwrap();
         assert!(left.iter().all(|object| object.location.as_ref().contains("/since/")), "{left:?}");

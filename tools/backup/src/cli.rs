@@ -1,6 +1,5 @@
 //! The CLI entry point: parses arguments, runs the command, handles signals and reports the result.
 
-use std::fs::File;
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -13,7 +12,6 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::changes::ChunkStore;
 use crate::command::changes::Changes;
 use crate::command::copy::Copy;
 use crate::command::export::Export;
@@ -28,7 +26,6 @@ use crate::command::undo::Undo;
 use crate::command::verify::Verify;
 use crate::report::{self, Failure, Reason};
 use crate::restore::{self, SelectedBackup};
-use crate::transfer;
 
 #[derive(Parser)]
 #[command(
@@ -62,7 +59,7 @@ enum Command {
     Delete(Delete),
     /// Writes a backup to a snapshot file for `etcdutl snapshot restore`
     Export(FromStore<Export>),
-    /// Creates a data directory from a backup
+    /// Creates a data directory from a backup and the changes that were recorded after it
     Restore(FromStore<Restore>),
     /// Creates a data directory from a running etcd cluster
     Copy(FromMembers<Copy>),
@@ -185,11 +182,11 @@ async fn run(command: Command, stop: CancellationToken) -> Result<Value, Failure
 
 async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
     let FromStore { access, command } = command;
-    let store = access.open()?;
-    let Export { id, cluster_id, .. } = command.clone();
-    let choice = restore::BackupSelector { id, cluster_id, ..restore::BackupSelector::default() };
-    let SelectedBackup { manifest, warning } = restore::choose(&*store, &choice).await?;
-    command.run(&*store, &manifest, &access.keys()?).await.map_err(|error| Failure::new(error.reason(), &error))?;
+    let (store, keys) = (access.open()?, access.keys()?);
+    let Export { id, cluster_id, timeline, .. } = command.clone();
+    let choice = restore::BackupSelector { id, cluster_id, timeline, ..restore::BackupSelector::default() };
+    let SelectedBackup { manifest, warning } = restore::choose(&store, &keys, &choice).await?;
+    command.run(&*store, &manifest, &keys).await.map_err(|error| Failure::new(error.reason(), &error))?;
     let mut report = json!({"exported": manifest.report()});
     if let Some(warning) = warning {
         report["warning"] = json!(warning);
@@ -205,9 +202,9 @@ async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
     if command.member.should_skip(&source)? {
         return Ok(restore_report(None::<()>));
     }
-    if command.choice.latest && command.member.has_peers()? {
-        return Err(restore::Error::AmbiguousLatest.into());
-    }
+    let choice = &mut command.choice;
+    choice.latest |= choice.backup.id.is_none() && choice.backup.recovery_target().is_none();
+    choice.follows_successors = command.allow_empty;
     let may_be_empty = command.allow_empty && command.choice.backup == restore::BackupSelector::default();
     let store = match access.open() {
         // A missing bucket shows only at the first request.
@@ -216,22 +213,14 @@ async fn run_restore(command: FromStore<Restore>) -> Result<Value, Failure> {
         }
         opened => opened?,
     };
-    if let Some(name) = command.snapshot.clone() {
-        return Ok(restore_report(command.run_from_snapshot(&source, &*store, &name).await?));
-    }
     let keys = access.keys()?;
-    if command.allow_empty {
-        command.choice.follow_successors(&store, &keys).await?;
+    if let Some(name) = command.snapshot.clone() {
+        return Ok(restore_report(command.run_from_snapshot(&source, &store, &keys, &name).await?));
     }
     let Some(state) = command.choice.choose(&store, &keys).await? else {
         return if may_be_empty { Ok(json!({"empty": true})) } else { Err(command.choice.empty_error()) };
     };
-    let chosen = &state.backup;
-    let chunk_store = ChunkStore::for_backup(&chosen.manifest, store.clone(), keys.clone());
-    let fetch = async |file: File| {
-        transfer::download(&*store, &chosen.manifest, &keys, file).await.map_err(restore::Error::Transfer)
-    };
-    let restored = command.run(&source, &state, &*store, chunk_store, fetch).await;
+    let restored = command.run(&source, &state, &store, &keys).await;
     restored.map(restore_report).map_err(|error| command.choice.explain(error.into(), &state))
 }
 

@@ -78,7 +78,7 @@ fn unless_denied<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
 
 /// A store can have encrypted backups without the mark: they may be older than it, or copied from another store.
 async fn check_backups(store: &dyn ObjectStore) -> Result<(), Error> {
-    let mut listed = store.list(Some(&Path::from(layout::BACKUPS)));
+    let mut listed = store::list(store, layout::BACKUPS);
     while let Some(object) = listed.try_next().await? {
         let Some(id) = catalogue::id_of_manifest(&object) else { continue };
         match catalogue::read(store, &id).await {

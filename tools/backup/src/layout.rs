@@ -3,14 +3,13 @@
 //! ```text
 //! backups/ID/manifest.json           written last, and never overwritten
 //! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own prefix
-//! changes/CLUSTER/AFTER-LAST-SHA256  recorded changes of the revisions AFTER + 1 to LAST
-//! changes/CLUSTER/access/NAME        users, roles and policy after a change
-//! changes/CLUSTER/rollbacks/MS-REV   empty; when the cluster had gone back to an earlier revision
-//! changes/CLUSTER/since/UNIX_MS      empty; when the cluster first wrote to the store
+//! changes/TIMELINE/AFTER-LAST-SHA256 recorded changes of the revisions AFTER + 1 to LAST
+//! changes/TIMELINE/origin            which timeline this one continues, if a recovery began it
+//! changes/TIMELINE/access/NAME       users, roles and policy after a change
+//! changes/TIMELINE/rollbacks/MS-REV  empty; when the cluster had gone back to an earlier revision
+//! changes/TIMELINE/since/UNIX_MS     empty; when the cluster first wrote to the store
 //! encrypted                          empty; the store has had encrypted data
 //! ```
-//!
-//! The changes of a branch are in `changes/CLUSTER.BRANCH`.
 //!
 //! Listings are in chronological order: IDs start with the time (`20261128T050000Z-4f3a9c1e`), and revisions have 19
 //! digits.
@@ -21,6 +20,7 @@ pub const BACKUPS: &str = "backups";
 pub const CHANGES: &str = "changes";
 pub const ACCESS: &str = "access";
 pub const ROLLBACKS: &str = "rollbacks";
+pub const ORIGIN: &str = "origin";
 pub const SINCE: &str = "since";
 pub const ENCRYPTED: &str = "encrypted";
 pub const MANIFEST: &str = "manifest.json";
@@ -56,18 +56,11 @@ pub fn part(attempt: &str, number: usize) -> String {
     format!("{attempt}/{number:05}")
 }
 
-/// Returns the prefix of a cluster's change log.
-pub fn changes_prefix(cluster_id: &str, branch: Option<&str>) -> String {
-    match branch {
-        Some(branch) => format!("{CHANGES}/{cluster_id}.{branch}"),
-        None => format!("{CHANGES}/{cluster_id}"),
-    }
-}
-
 /// Returns the name of an object with the changes of the revisions `after + 1` to `last`.
-pub fn changes(cluster_id: &str, after: i64, last: i64, sha256: &str) -> String {
+#[cfg(test)]
+pub fn changes(timeline: &str, after: i64, last: i64, sha256: &str) -> String {
     let short_sha = sha256.get(..16).unwrap_or(sha256);
-    format!("{}/{after:019}-{last:019}-{short_sha}", changes_prefix(cluster_id, None))
+    format!("{CHANGES}/{timeline}/{after:019}-{last:019}-{short_sha}")
 }
 
 /// Returns the name of a part's object. `part` is the part's name in the manifest.

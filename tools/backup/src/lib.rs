@@ -7,6 +7,7 @@
 //! - [`store`]: object store access. [`codec`]: compression and encryption. [`transfer`]: upload and download.
 //! - [`encryption`]: keeps plaintext out of an encrypted store.
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
+//! - [`timeline`]: which history continues which.
 //! - [`restore`]: creates data directories. [`mirror`]: replicates a running cluster to a copy of it.
 //! - [`undo`]: reverts one prefix in a running cluster.
 //! - [`etcd`]: connections to cluster members. [`pages`]: reads of large ranges.
@@ -35,5 +36,6 @@ pub mod restore;
 pub mod retention;
 pub mod store;
 pub mod take;
+pub mod timeline;
 pub mod transfer;
 pub mod undo;

@@ -8,12 +8,19 @@ use quorate_format::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// Newest version of the manifest's format. Readers reject a higher number.
-pub const FORMAT: u32 = 2;
+use crate::etcd;
+use crate::timeline::TimelineId;
 
-/// Returns the format version for a new manifest. Version 2 added the field `branch`.
-pub fn format(branch: Option<&str>) -> u32 {
-    if branch.is_some() { 2 } else { 1 }
+/// Newest version of the manifest's format. Readers reject a higher number.
+pub const FORMAT: u32 = 3;
+
+/// Returns the format version for a new manifest. Version 2 added the field `branch`, and version 3 `nonce`.
+pub fn format(timeline: &TimelineId) -> u32 {
+    match timeline {
+        TimelineId { nonce: 1.., .. } => 3,
+        TimelineId { branch: Some(_), .. } => 2,
+        _ => 1,
+    }
 }
 
 /// Maximum size of a manifest. It suffices for the parts of a backup of about 200 GB.
@@ -54,6 +61,9 @@ pub struct Manifest {
     /// Separates the backups of a cloned cluster from those of the original, which has the same cluster ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
+    /// The nonce of the timeline, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nonce: Option<String>,
     pub parts: Vec<Part>,
 }
 
@@ -115,10 +125,10 @@ impl Manifest {
         Ok(hex(&Sha256::digest(serde_json::to_vec(self)?)))
     }
 
-    /// Returns the cluster ID and branch, which together identify a revision history. Revisions of different histories
-    /// aren't comparable.
-    pub fn history(&self) -> (&str, Option<&str>) {
-        (&self.cluster_id, self.branch.as_deref())
+    pub fn timeline_id(&self) -> TimelineId {
+        let id = |text: &str| etcd::parse_id(text).unwrap_or_default();
+        let nonce = self.nonce.as_deref().map_or(0, id);
+        TimelineId { cluster_id: id(&self.cluster_id), nonce, branch: self.branch.clone() }
     }
 
     /// Returns the fields for a report, without the list of parts.
@@ -127,6 +137,7 @@ impl Manifest {
             id: self.id.clone(),
             cluster_id: self.cluster_id.clone(),
             branch: self.branch.clone(),
+            timeline: self.timeline_id().to_string(),
             revision: self.revision,
             compact_revision: self.compact_revision,
             keys: self.keys,

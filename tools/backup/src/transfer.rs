@@ -194,6 +194,7 @@ pub(crate) mod tests {
             encryption: encoding.encryption(),
             series: None,
             branch: None,
+            nonce: None,
             parts: uploaded.parts,
         }
     }

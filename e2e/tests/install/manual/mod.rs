@@ -49,7 +49,6 @@ async fn back_up_and_restore(hosts: &Hosts) {
     let revision = put_and_await_recorder(hosts, "restored").await;
     assert!(revision > 1_000_000_000);
     hosts.admin(&format!("quorate-backup verify --store $STORE --at-revision {revision}")).await;
-    hosts.assert_fails("quorate-backup verify --store $STORE --cluster-id $CLUSTER_ID", "BackupMissing").await;
 }
 
 /// Puts a value, waits until the point-in-time recovery (PITR) recorder has saved it, and returns the put's revision.

@@ -63,12 +63,6 @@ fn backups_leave_members_unchanged() {
 }
 
 #[test]
-fn restore_bumps_above_earlier_restores() {
-    let rendered = template("etcd", &[ENABLED, "replicaCount=0", &backup_values("restore.id=latest")]).unwrap();
-    assert_contains(&rendered, &["--bump-revision=", "--bump-above-store"]);
-}
-
-#[test]
 fn long_name_fits_cron_job() {
     let rendered = template("etcd", &[ENABLED, &format!("fullnameOverride={}", "a".repeat(50))]).unwrap();
     let name = object(&rendered, "CronJob").split('"').nth(1).unwrap();

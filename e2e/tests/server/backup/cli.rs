@@ -199,7 +199,8 @@ async fn restore_and_copy_reject_original_member_even_with_its_own_ids() {
 async fn start_script_repeats_its_restore_or_copy_after_source_is_gone() {
     let mut cluster = start_member().await;
     let fixture = with_backup(&cluster).await;
-    let mut scripts = ["restore".to_owned(), format!("copy {}", endpoints(&cluster))].map(|line| (line, unstarted()));
+    let mut scripts = ["restore --bump-revision=0".to_owned(), format!("copy {}", endpoints(&cluster))]
+        .map(|line| (line, unstarted()));
     for (command, target) in &scripts {
         assert!(fixture.succeeds(&format!("{command} {}", target_flags(target))).await["restored"].is_object());
     }
@@ -392,14 +393,18 @@ async fn backup_must_be_selected_if_store_has_several_clusters_or_branches() {
     fixture.succeeds(&format!("take --id=empty --spool=@ {}", source_flags(&empty).await)).await;
     for line in [&format!("restore {}", target_flags(&target)), "verify", "export --output=@/exported.db"] {
         let message = fixture.fails(line, "BackupAmbiguous").await;
-        assert!(["--id", "first (", "revision 2", "empty ("].iter().all(|part| message.contains(part)), "{message}");
+        assert!(
+            ["--timeline", "backup first", "revision 2", "backup empty"].iter().all(|part| message.contains(part)),
+            "{message}"
+        );
     }
     let flags = source_flags(&cluster).await;
     let verify = format!("verify {}", flags.split(' ').next().unwrap());
     assert_eq!(fixture.succeeds(&verify).await["verified"]["id"], "first");
 
     assert_eq!(fixture.succeeds(&format!("take --id=copy --branch=drill --keep-last=1 {flags}")).await["pruned"], 0);
-    assert!(fixture.fails(&verify, "BackupAmbiguous").await.contains("branch drill"));
+    fixture.succeeds(&format!("take --id=later {flags}")).await;
+    assert!(fixture.fails(&verify, "BackupAmbiguous").await.contains(".drill ("));
     let _recorder = fixture.record(&format!("{flags} --branch=drill --interval-ms=100")).await;
     fixture.wait_for_verify(&format!("--id=copy --at-revision={}", put(&cluster).await)).await;
     fixture.fails("verify --id=first --at-revision=3", "ChangesMissing").await;

@@ -19,7 +19,8 @@ use tokio::net::TcpListener;
 use super::cli::{Fixture, target_flags, unstarted};
 use super::undo::{contents, endpoints, write};
 
-const BOOTSTRAP: &str = "restore --latest --allow-empty --bump-revision=1000000000 --mark-compacted";
+const BOOTSTRAP: &str = "restore --allow-empty";
+/// The flags of release 0.2.0 for what is now the default.
 const BUMP: &str = "--bump-revision=1000000000 --mark-compacted --bump-above-store";
 
 /// Runs the operator's init container, and starts the member. Returns the report too.
@@ -37,7 +38,7 @@ pub(super) async fn start_with(fixture: &Fixture, restore: &str) -> (Cluster, Va
 }
 
 /// Records the writes with a recorder that is then killed. Returns the last revision.
-async fn record(fixture: &Fixture, cluster: &Cluster, words: &str) -> i64 {
+pub(super) async fn record(fixture: &Fixture, cluster: &Cluster, words: &str) -> i64 {
     let mut client = cluster.client().await.unwrap();
     let _recorder = fixture.record(&format!("{} --interval-ms=100", endpoints(cluster))).await;
     let id = client.status().await.unwrap().header().unwrap().cluster_id();
@@ -194,9 +195,9 @@ async fn clone_harms_nothing_of_live_original_and_makes_latest_ambiguous() {
 #[tokio::test]
 async fn recorded_changes_are_never_left_out_silently() {
     let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
-    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    fixture.succeeds(&format!("take --id=only {}", endpoints(&cluster))).await;
     let warning = async || {
-        let report = fixture.succeeds(&format!("restore {}", target_flags(&unstarted()))).await;
+        let report = fixture.succeeds(&format!("restore --id=only {}", target_flags(&unstarted()))).await;
         report["restored"]["warning"].as_str().unwrap_or_default().to_owned()
     };
     assert_eq!(warning().await, "");
@@ -209,8 +210,6 @@ async fn recorded_changes_are_never_left_out_silently() {
 
     let target = unstarted();
     let restore = format!("{BOOTSTRAP} {}", target_flags(&target));
-    let with_peer = restore.replace("--initial-cluster=", "--initial-cluster=peer=http://127.0.0.1:1,");
-    assert!(fixture.fails(&with_peer, "InvalidArguments").await.contains("verify --latest"));
     let is_second = |path: &PathBuf| path.to_str().unwrap().contains(&format!("/{:019}-{:019}-", last - 2, last - 1));
     let second = files(&fixture.path("store")).into_keys().find(is_second).unwrap();
     std::fs::write(&second, "damaged").unwrap();

@@ -3,10 +3,13 @@
 pub(crate) mod access;
 pub(crate) mod buckets;
 pub(crate) mod cli;
+pub(crate) mod disasters;
+pub(crate) mod kube_apiserver;
 pub(crate) mod latest;
 pub(crate) mod leaks;
 pub(crate) mod mirror;
 pub(crate) mod policy;
 pub(crate) mod rollback;
+pub(crate) mod timelines;
 pub(crate) mod undo;
 pub(crate) mod workload_identity;

@@ -26,7 +26,7 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// A new cluster is started after this many faults, so that both short and long WALs are tested.
 const FAULTS_PER_CLUSTER: u32 = 10;
 
-fn env_number(name: &str, default: u64) -> u64 {
+pub(crate) fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |number| number.parse().unwrap())
 }
 

@@ -39,7 +39,8 @@ async fn assert_has_keys(cluster: &mut Cluster, keys: &Path) -> Ctl {
     let found: Value = serde_json::from_str(&found).unwrap();
     let wanted = read(keys);
     assert_eq!(found["kvs"], wanted["kvs"]);
-    assert_eq!(found["header"]["revision"], wanted["header"]["revision"]);
+    // A restore and a forced recovery add a billion.
+    assert_eq!(found["header"]["revision"].as_i64().unwrap() % 1_000_000_000, wanted["header"]["revision"]);
     ctl
 }
 

@@ -93,7 +93,8 @@ pub struct Origin {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
 
-    /// Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
+    /// Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the last recorded state
+    /// in `store`, or to the backup that `backupName` names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<Selection>,
 
@@ -122,7 +123,7 @@ fn bump() -> i64 {
 /// Selects the backup to restore, and the target for point-in-time recovery (PITR).
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(validation = Rule::new("[has(self.revision), has(self.time), has(self.latest) && self.latest].filter(given, given).size() <= 1").message("select: give either revision or time, or latest"),
-    validation = Rule::new("!has(self.time) || self.time < timestamp('9999-01-01T00:00:00Z')").message("select.time: give a time that has passed, or leave it out for the newest backup"))]
+    validation = Rule::new("!has(self.time) || self.time < timestamp('9999-01-01T00:00:00Z')").message("select.time: give a time that has passed, or leave it out for the latest state"))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Selection {

@@ -180,6 +180,10 @@ pub struct EtcdBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_size: Option<String>,
 
+    /// Number of timelines in the store that no recovery has replaced. With more than one, a restore waits for a choice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub live_timelines: Option<i64>,
+
     /// State of continuous backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorder: Option<RecorderStatus>,

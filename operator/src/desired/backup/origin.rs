@@ -216,12 +216,8 @@ pub fn fetch_command(
                 // Kubernetes guarantees that a volume is mounted, and only the first backup creates the directory.
                 command.switch("allow-missing-store");
             }
-            if source.bump_revision > 0 {
-                command.flag("bump-revision", source.bump_revision);
-                source.bumped_before.iter().for_each(|revision| command.flag("bump-above", revision));
-                command.arguments.push("--mark-compacted".to_owned());
-                command.arguments.extend(source.snapshot.is_none().then(|| "--bump-above-store".to_owned()));
-            }
+            command.flag("bump-revision", source.bump_revision);
+            source.bumped_before.iter().for_each(|revision| command.flag("bump-above", revision));
             if restores_with_auth(cluster) {
                 command.switch("enable-authentication");
             }

@@ -299,10 +299,9 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> Back
     let namespace = observed.backup.namespace().unwrap_or_default();
     let id = job::id(observed.backup);
     status.location = Some(worker::location(&spec.store, &namespace, &spec.cluster_name, &id));
-    let (backup, catalogue, warning, prune_message) = match report(&observed.backup_job) {
-        Some(Ok(Report { backup: Some(backup), catalogue, warning, prune_message, .. })) => {
-            (backup, catalogue, warning, prune_message)
-        }
+    let (backup, report) = match report(&observed.backup_job).map(|report| report.map(|one| (one.backup.clone(), one)))
+    {
+        Some(Ok((Some(backup), report))) => (backup, report),
         unusable => {
             let why = match unusable {
                 None => "its pod was deleted before the operator could read the details".to_owned(),
@@ -314,6 +313,7 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> Back
             return set_phase(observed, status, Phase::Completed, "Completed", message);
         }
     };
+    let Report { catalogue, warning, prune_message, pruned_ids, live_timelines, .. } = report;
     let size = |bytes: u64| quantity::format_bytes(bytes.try_into().unwrap_or(i64::MAX));
     status.revision = Some(backup.revision);
     status.keys = backup.keys.try_into().ok();
@@ -327,6 +327,8 @@ fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus) -> Back
         count: summary.count.try_into().unwrap_or(i64::MAX),
         oldest: summary.oldest,
         stored_size: size(summary.stored_bytes),
+        pruned: pruned_ids,
+        live_timelines: live_timelines.and_then(|count| count.try_into().ok()),
     });
     status.finished = Some(Time(backup.finished));
     status.duration_seconds = status.started.as_ref().map(|at| backup.finished.duration_since(at.0).as_secs().max(0));

@@ -6,7 +6,7 @@ use super::authorize::authorize;
 use super::execution::Execution;
 use super::rules::Rules;
 use super::rules::authorize::Authorizer;
-use super::{Response, alarm, auth, cluster, compaction, kv, lease, txn};
+use super::{Response, alarm, auth, cluster, compaction, kv, lease, timeline, txn};
 use crate::Store;
 use crate::auth::Caller;
 use crate::error::{Error, RequestError};
@@ -51,6 +51,7 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
         auth_role_get,
         auth_role_grant_permission,
         auth_role_revoke_permission,
+        timeline_nonce,
     } = request;
     if let Some(request) = put {
         return kv::put(exec, &request).map(Response::Put);
@@ -85,6 +86,7 @@ pub(super) fn dispatch(exec: &mut Execution<'_>, mut request: pb::InternalRaftRe
         return Ok(Response::Empty);
     }
     if let Some(request) = cluster_member_attr_set {
+        timeline::begin_at_bootstrap(exec, timeline_nonce);
         cluster::set_attributes(exec, request.member_id, request.member_attributes.unwrap_or_default());
         return Ok(Response::Empty);
     }

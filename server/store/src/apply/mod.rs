@@ -18,6 +18,7 @@ mod kv;
 mod lease;
 mod policy;
 mod rules;
+mod timeline;
 mod txn;
 mod writer;
 
@@ -30,6 +31,7 @@ pub use awaited::AwaitGuard;
 pub(crate) use awaited::Awaited;
 pub use dispatch::grows_data;
 pub use rules::Rules;
+pub use timeline::ForcedRecovery;
 pub use writer::Writer;
 
 use super::error::RequestError;
@@ -51,6 +53,7 @@ pub enum Payload {
     /// A request that no quota refuses.
     ExemptRequest(Box<pb::InternalRaftRequest>),
     Policy(Box<Update>),
+    ForcedRecovery(ForcedRecovery),
     /// A membership change. It carries the complete new membership.
     Membership {
         /// The membership in `raft`'s encoding. It is stored unchanged, together with its position.
@@ -66,6 +69,9 @@ impl Payload {
         if let Some(request) = data.strip_prefix(EXEMPT_PREFIX) {
             return Ok(Self::ExemptRequest(Box::new(pb::InternalRaftRequest::decode(request)?)));
         }
+        if let Some(forced) = data.strip_prefix(timeline::PREFIX) {
+            return ForcedRecovery::decode(forced).map(Self::ForcedRecovery);
+        }
         Ok(match strip_fence(&data) {
             Some(update) => Self::Policy(Box::new(Update::decode(update)?)),
             None => Self::Request(Box::new(pb::InternalRaftRequest::decode(data)?)),
@@ -77,7 +83,7 @@ impl Payload {
         let header = match self {
             Self::Request(request) | Self::ExemptRequest(request) => request.header.as_ref(),
             Self::Policy(update) => update.header.as_ref(),
-            Self::Blank | Self::Membership { .. } => None,
+            Self::Blank | Self::ForcedRecovery(_) | Self::Membership { .. } => None,
         };
         header.map_or(0, |header| header.id)
     }

@@ -10,7 +10,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use super::cluster::remove_members;
 use super::dispatch::dispatch;
 use super::execution::Execution;
-use super::{Entry, Outcome, Payload, Response, Rules, policy};
+use super::{Entry, Outcome, Payload, Response, Rules, policy, timeline};
 use crate::Store;
 use crate::error::{Error, RequestError};
 use crate::kv::compactor::Compactor;
@@ -110,13 +110,17 @@ impl Writer {
         let WrittenBatch { frames, counts, bytes, failed } =
             self.write_batch(&mut state, entries, mixed_rows, outcomes).inspect_err(|_| state.abandon_batch(stored))?;
         self.shared.publish(&state);
-        let compacts = state.compacted != compacted_before;
+        let (compacts, revision) = (state.compacted != compacted_before, state.revision);
         drop(state);
         self.shared.notify(|observer| observer.on_batch(&counts));
         if !frames.is_empty() {
             self.hub.publish(frames);
-            debug_assert!(self.hub.revision() >= self.shared.revision(), "watchers learn of a write before its client");
         }
+        if compacts {
+            // A forced recovery skips revisions.
+            self.hub.reset(revision);
+        }
+        debug_assert!(self.hub.revision() >= self.shared.revision(), "watchers learn of a write before its client");
         self.unlogged_bytes += bytes;
         if compacts || self.unlogged_bytes >= self.shared.options.index_log_min_bytes / INDEX_LOG_LAG_DIVISOR {
             self.unlogged_bytes = 0;
@@ -135,7 +139,7 @@ impl Writer {
         mixed_rows: Vec<MixedRow>,
         outcomes: &mut Vec<Outcome>,
     ) -> Result<WrittenBatch, Error> {
-        let revision_before = state.revision;
+        let (revision_before, mut skipped_from) = (state.revision, None);
         let mut is_new_term = false;
         let mut execution = Execution::new(state, &self.hub, *self.shared.rules.lock(), &self.shared.options);
         execution.batch.others.extend(mixed_rows.into_iter().map(mixed::encode));
@@ -157,6 +161,11 @@ impl Writer {
                     outcome
                 }
                 Payload::Policy(update) => policy::update(&mut execution, *update),
+                Payload::ForcedRecovery(forced) => {
+                    skipped_from = Some(execution.state.revision);
+                    timeline::begin_after_force(&mut execution, forced)?;
+                    Ok(Response::Empty)
+                }
                 Payload::Membership { data, removed } => {
                     execution.state.membership = Some((position, data));
                     execution.write_membership();
@@ -167,7 +176,7 @@ impl Writer {
             execution.finish_entry();
             execution.state.applied = position;
             is_new_term |= execution.state.terms.add(position);
-            if execution.bytes >= WRITE_BATCH_BYTES || execution.is_partly_stored() {
+            if execution.bytes >= WRITE_BATCH_BYTES || execution.is_partly_stored() || skipped_from.is_some() {
                 break;
             }
         }
@@ -178,7 +187,7 @@ impl Writer {
         self.write_progress(&mut execution);
         let Execution { batch, frames, counts, bytes, .. } = execution;
         debug_assert!(
-            frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
+            frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=skipped_from.unwrap_or(state.revision)),
             "each new revision is published once and completely"
         );
         state.backend.write(batch)?;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_format::position::Position;
 use quorate_proto::membershippb::Attributes;
+use quorate_proto::timeline::Timeline;
 
 use crate::lease::LeaseRow;
 use crate::policy::{Format, Policy, fence};
@@ -157,6 +158,9 @@ impl ExportView<'_> {
             let format = Policy::decode(&policy).map_err(|_| meta::corrupt(meta::POLICY))?.format();
             let fence = if format > Format::V1 { fence(format) } else { &[] };
             row(Bucket::Cluster, POLICY_KEY, &[fence, &policy].concat())?;
+        }
+        if let Some(timeline) = get_meta(meta::TIMELINE)? {
+            row(Bucket::Cluster, Timeline::KEY, &timeline)?;
         }
         let end = partial::start(snapshot)?;
         try_scan(snapshot, Family::Key, &[], end.as_ref().map(|end| &end[..]), |key, value| {

@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_proto::membershippb::Attributes;
+use quorate_proto::timeline::Timeline;
 use serde::Deserialize;
 
 use super::{
@@ -174,6 +175,7 @@ impl Import {
                 self.policy = Policy::decode(value).map_err(|_| corrupt_row(key))?.format();
                 self.put_meta(meta::POLICY, Bytes::copy_from_slice(value));
             }
+            Timeline::KEY => self.put_meta(meta::TIMELINE, Bytes::copy_from_slice(value)),
             b"downgrade" => {
                 let Downgrade { target_version, enabled } = json("cluster/downgrade", value)?;
                 if enabled {

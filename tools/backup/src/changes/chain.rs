@@ -24,6 +24,15 @@ pub struct ChunkChain {
     /// The revision at which the replay stops. When restoring to a time, it is `None` until the replay reaches that
     /// time in the change log.
     until: Option<i64>,
+    /// Set if the target time is inside an outage of the recorder.
+    outage: Option<Outage>,
+}
+
+/// A time in which the recorder received nothing, although the cluster went from one revision to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outage {
+    pub before: RecoveryPoint,
+    pub after: RecoveryPoint,
 }
 
 /// The target of a point-in-time recovery (PITR).
@@ -85,12 +94,17 @@ impl ChunkChain {
             links: [link.clone(), link],
             last_watermark: None,
             until,
+            outage: None,
         }
     }
 
     /// Returns whether the recovery target has been reached.
     pub fn is_complete(&self) -> bool {
         self.until.is_some_and(|until| self.last_complete >= until)
+    }
+
+    pub fn outage(&self) -> Option<Outage> {
+        self.outage
     }
 
     pub fn reached(&self) -> RecoveryPoint {
@@ -183,6 +197,15 @@ impl ChunkChain {
                         return;
                     }
                 }
+                RecoveryTarget::UnixMs(target_ms) if watermark.late_through > done && watermark.unix_ms > target_ms => {
+                    let revision = self.last_watermark.map_or(done, |last| last.revision);
+                    let before = RecoveryPoint { revision, ..self.reached() };
+                    let after = RecoveryPoint { revision: watermark.late_through, unix_ms: Some(watermark.unix_ms) };
+                    (self.outage, self.until) = (Some(Outage { before, after }), Some(done));
+                    return;
+                }
+                // The cluster had later revisions at this time.
+                RecoveryTarget::UnixMs(_) if watermark.late_through > watermark.revision => {}
                 RecoveryTarget::UnixMs(target_ms) => {
                     // Timestamps may arrive out of order, so keep the latest one up to the target. Chunks are read in
                     // name order, and the names of chunks recorded while the cluster was idle differ only in their
@@ -291,7 +314,7 @@ mod tests {
         // A time after the last watermark can't be reached.
         check(vec![chunk(4, 6), chunk(6, 9)], RecoveryTarget::UnixMs(9001), false, rows(5..=9));
         let mut idle = chunk(9, 9);
-        idle.watermarks = vec![Watermark { revision: 9, unix_ms: 60_000 }];
+        idle.watermarks = vec![Watermark { revision: 9, unix_ms: 60_000, late_through: 0 }];
         check(vec![chunk(4, 9), idle], RecoveryTarget::UnixMs(59_000), true, rows(5..=9));
     }
 
@@ -313,7 +336,7 @@ mod tests {
             let last = rows.last().unwrap().revision().unwrap().main;
             let watermarks = watermarks
                 .iter()
-                .map(|(revision, unix_ms)| Watermark { revision: *revision, unix_ms: *unix_ms })
+                .map(|(revision, unix_ms)| Watermark { revision: *revision, unix_ms: *unix_ms, late_through: 0 })
                 .collect();
             Chunk { after: 5, last, unfinished, link: Some(link.digest()), watermarks, rows, ..chunk(5, 6) }
         };

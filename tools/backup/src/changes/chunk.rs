@@ -55,6 +55,10 @@ pub struct Watermark {
     pub revision: i64,
     #[prost(int64, tag = "2")]
     pub unix_ms: i64,
+    /// Nonzero while the recorder catches up after an outage. The cluster had reached this revision by `unix_ms`, and
+    /// the times of the revisions up to it are unknown.
+    #[prost(int64, tag = "3")]
+    pub late_through: i64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -185,7 +189,8 @@ pub(super) mod tests {
         let mains = after + 1..=last;
         let mut chunk = Chunk { format: FORMAT, cluster_id: 7, after, last, raft_term: 2, ..Chunk::default() };
         chunk.link = Some(row(after, 0, "v").digest());
-        chunk.watermarks = mains.clone().map(|revision| Watermark { revision, unix_ms: revision * 1000 }).collect();
+        chunk.watermarks =
+            mains.clone().map(|revision| Watermark { revision, unix_ms: revision * 1000, late_through: 0 }).collect();
         chunk.rows = mains.map(|main| row(main, 0, "v")).collect();
         chunk
     }

@@ -39,6 +39,8 @@ pub struct ChunkBuilder {
     last_link: Option<RowDigest>,
     last_watermark_ms: i64,
     last_response_ms: i64,
+    /// See [`Watermark::late_through`].
+    late_through: i64,
     seen_leases: HashSet<i64>,
     unknown_leases: BTreeSet<i64>,
 }
@@ -92,6 +94,7 @@ impl ChunkBuilder {
             last_link: None,
             last_watermark_ms,
             last_response_ms: 0,
+            late_through: 0,
             seen_leases: HashSet::new(),
             unknown_leases: BTreeSet::new(),
         }
@@ -116,6 +119,13 @@ impl ChunkBuilder {
         self.expects_fragment = false;
         self.last_link = None;
         revision
+    }
+
+    /// Notes that the cluster has reached `revision` while the recorder received nothing.
+    pub fn mark_outage(&mut self, revision: i64) {
+        if revision > self.last_complete() {
+            self.late_through = revision;
+        }
     }
 
     /// Checks that the cluster hasn't been rolled back. `cluster_revision` is its revision, from a linearizable read
@@ -261,7 +271,10 @@ impl ChunkBuilder {
             second.unix_ms = unix_ms;
             return;
         }
-        watermarks.push(Watermark { revision, unix_ms });
+        watermarks.push(Watermark { revision, unix_ms, late_through: self.late_through });
+        if revision >= self.late_through {
+            self.late_through = 0;
+        }
     }
 
     /// Returns the leases that the next chunk must contain, but whose TTLs aren't known yet.
@@ -390,7 +403,7 @@ mod tests {
         assert_eq!(chunk.rows[1].value, put(5, "b", 0).kv.unwrap().encode_to_vec());
         // The stored value contains only field 1, the key, with a length of 1 byte.
         assert_eq!((chunk.rows[3].key[17], chunk.rows[3].value.as_ref()), (b't', b"\x0a\x01b".as_slice()));
-        assert_eq!(chunk.watermarks, [Watermark { revision: 6, unix_ms: 200 }]);
+        assert_eq!(chunk.watermarks, [Watermark { revision: 6, unix_ms: 200, late_through: 0 }]);
         assert_eq!(builder.cut(Vec::new()), None);
     }
 
@@ -406,7 +419,10 @@ mod tests {
         assert_eq!((chunk.after, chunk.last, watermarks), (4, 4, vec![200, 400]));
         // The clock jumps backward, but watermarks stay monotonic.
         builder.push(response(5, vec![put(5, "a", 0)]), 50).unwrap();
-        assert_eq!(round_trip(builder.cut(Vec::new())).watermarks, [Watermark { revision: 5, unix_ms: 401 }]);
+        assert_eq!(
+            round_trip(builder.cut(Vec::new())).watermarks,
+            [Watermark { revision: 5, unix_ms: 401, late_through: 0 }]
+        );
     }
 
     #[test]
@@ -463,7 +479,7 @@ mod tests {
         builder.push(fragment(vec![put(5, "a", 0), put(5, "b", 0)]), 200).unwrap();
         assert_eq!(builder.last_complete(), 4);
         let first = round_trip(builder.cut(Vec::new()));
-        assert_eq!(first.watermarks, [Watermark { revision: 5, unix_ms: 200 }]);
+        assert_eq!(first.watermarks, [Watermark { revision: 5, unix_ms: 200, late_through: 0 }]);
         assert_eq!(
             (first.after, first.last, first.unfinished, row_revisions(&first)),
             (4, 5, true, vec![(5, 0), (5, 1)])

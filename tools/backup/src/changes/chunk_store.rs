@@ -12,13 +12,14 @@ use sha2::{Digest, Sha256};
 
 use super::survey::CLUSTERS_MAX;
 use super::{
-    ACCESS_FORMAT, AccessCheck, AccessName, AccessState, Chunk, ChunkError, ChunkName, HistoryId, Period,
-    RecoveryTarget, StoredChunk, access,
+    ACCESS_FORMAT, AccessCheck, AccessName, AccessState, Chunk, ChunkError, ChunkName, Period, RecoveryTarget,
+    StoredChunk, access,
 };
 use crate::catalogue::modified;
 use crate::codec::{self, DecryptionKeys, Encoding};
 use crate::manifest::{BYTES_MAX, Compression, Encryption, Manifest};
 use crate::report::{Failure, Reason};
+use crate::timeline::TimelineId;
 use crate::{encryption, layout, store};
 
 /// Maximum size of a chunk's object. One revision can have more rows than a chunk normally holds.
@@ -79,16 +80,15 @@ impl From<object_store::Error> for ChunkStoreError {
     }
 }
 
-/// Reads and writes one cluster's change log chunks in the object store.
+/// Reads and writes one timeline's change log chunks in the object store.
 #[derive(Clone)]
 pub struct ChunkStore {
-    pub(super) store: Arc<dyn ObjectStore>,
-    cluster_id: u64,
-    branch: Option<String>,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    timeline: TimelineId,
     /// See [`Self::at`]. `None` means the present.
     pub(super) time: Option<Timestamp>,
     encoding: Encoding,
-    keys: DecryptionKeys,
+    pub(crate) keys: DecryptionKeys,
     allows_plaintext: bool,
 }
 
@@ -97,8 +97,7 @@ impl ChunkStore {
         let encoding = Encoding { compression: Compression::Zstd, recipients: Vec::new() };
         Self {
             store,
-            cluster_id,
-            branch: None,
+            timeline: TimelineId { cluster_id, nonce: 0, branch: None },
             time: None,
             encoding,
             keys: DecryptionKeys::default(),
@@ -106,11 +105,14 @@ impl ChunkStore {
         }
     }
 
-    /// Opens the change log of a backup's cluster and branch, for reading only.
+    /// Opens the change log of a timeline, for reading only.
+    pub fn for_timeline(timeline: &TimelineId, store: Arc<dyn ObjectStore>, keys: DecryptionKeys) -> Self {
+        Self { timeline: timeline.clone(), keys, ..Self::new(store, timeline.cluster_id) }
+    }
+
+    /// Opens the change log that continues a backup, for reading only.
     pub fn for_backup(manifest: &Manifest, store: Arc<dyn ObjectStore>, keys: DecryptionKeys) -> Self {
-        let cluster_id = crate::etcd::parse_id(&manifest.cluster_id).unwrap_or_default();
-        let chunk_store = Self::new(store, cluster_id).with_branch(manifest.branch.clone());
-        chunk_store.with_encryption(Vec::new(), keys).at(manifest.started)
+        Self::for_timeline(&manifest.timeline_id(), store, keys).at(manifest.started)
     }
 
     /// Selects the history that the cluster had at this time, if it has been rolled back.
@@ -119,7 +121,11 @@ impl ChunkStore {
     }
 
     pub fn with_branch(self, branch: Option<String>) -> Self {
-        Self { branch, ..self }
+        Self { timeline: TimelineId { branch, ..self.timeline }, ..self }
+    }
+
+    pub fn with_nonce(self, nonce: u64) -> Self {
+        Self { timeline: TimelineId { nonce, ..self.timeline }, ..self }
     }
 
     /// Sets the recipients for whom new chunks are encrypted, and the keys that decrypt existing chunks.
@@ -144,12 +150,12 @@ impl ChunkStore {
         Ok(())
     }
 
-    pub(super) fn history(&self) -> HistoryId {
-        HistoryId { cluster_id: format!("{:x}", self.cluster_id), branch: self.branch.clone() }
+    pub fn timeline(&self) -> &TimelineId {
+        &self.timeline
     }
 
     pub(super) fn prefix(&self) -> String {
-        self.history().prefix()
+        self.timeline.prefix()
     }
 
     pub fn path(&self, name: &ChunkName) -> Path {
@@ -157,7 +163,7 @@ impl ChunkStore {
     }
 
     pub fn cluster_id(&self) -> u64 {
-        self.cluster_id
+        self.timeline.cluster_id
     }
 
     /// Calls `each` with the name and size of every chunk, in any order. A cluster can have millions of them.
@@ -166,7 +172,7 @@ impl ChunkStore {
     }
 
     pub(super) async fn for_each_stored(&self, mut each: impl FnMut(StoredChunk, u64)) -> Result<(), ChunkStoreError> {
-        let mut listed = self.store.list(Some(&Path::from(self.prefix())));
+        let mut listed = store::list(&*self.store, self.prefix());
         while let Some(object) = listed.try_next().await? {
             if let Some(name) = object.location.filename().and_then(ChunkName::parse) {
                 each(StoredChunk { name, stored: modified(&object).unwrap_or_default() }, object.size);
@@ -216,7 +222,7 @@ impl ChunkStore {
 
     /// Returns the number of committed backups of all clusters, and the time of the last one. It reads no manifest.
     pub async fn backup_summary(&self) -> Result<(usize, Option<Timestamp>), ChunkStoreError> {
-        let (mut listed, mut count, mut last) = (self.store.list(Some(&Path::from(layout::BACKUPS))), 0, None);
+        let (mut listed, mut count, mut last) = (store::list(&*self.store, layout::BACKUPS), 0, None);
         while let Some(object) = listed.try_next().await? {
             if object.location.filename() == Some(layout::MANIFEST) {
                 (count, last) = (count + 1, last.max(modified(&object)));
@@ -225,21 +231,24 @@ impl ChunkStore {
         Ok((count, last))
     }
 
-    /// Returns the revision and the manifest of this cluster's newest backup since its last rollback.
+    /// Returns the revision and the manifest of this timeline's newest backup since its last rollback.
     pub async fn newest_backup(&self) -> Result<Option<(i64, Path)>, ChunkStoreError> {
-        let (cluster_id, period) = (format!("{:x}", self.cluster_id), self.period().await?);
-        let mut listed = self.store.list(Some(&Path::from(layout::BACKUPS)));
+        let period = self.period().await?;
+        let mut listed = store::list(&*self.store, layout::BACKUPS);
         let mut newest = None;
         while let Some(object) = listed.try_next().await? {
             if object.location.filename() != Some(layout::MANIFEST) || object.size > BYTES_MAX {
                 continue;
             }
-            let text = self.store.get(&object.location).await?.bytes().await?;
             // [`crate::catalogue::list`] reports unreadable manifests.
+            let text = match self.store.get(&object.location).await {
+                Err(error) if matches!(store::reason(&error), Reason::BackupDamaged | Reason::BackupMissing) => {
+                    continue;
+                }
+                found => found?.bytes().await?,
+            };
             let Ok(manifest) = Manifest::from_json(&text) else { continue };
-            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref())
-                && period.contains(manifest.started.as_millisecond())
-            {
+            if manifest.timeline_id() == self.timeline && period.contains(manifest.started.as_millisecond()) {
                 newest = newest.max(Some((manifest.revision, object.location)));
             }
         }
@@ -373,7 +382,7 @@ pub async fn access_names(
     prefix: &str,
     period: Period,
 ) -> Result<Vec<AccessName>, ChunkStoreError> {
-    let (mut listed, mut names) = (store.list(Some(&Path::from(format!("{prefix}/{}", layout::ACCESS)))), Vec::new());
+    let (mut listed, mut names) = (store::list(store, format!("{prefix}/{}", layout::ACCESS)), Vec::new());
     while let Some(object) = listed.try_next().await? {
         if names.len() == NAMES_MAX {
             return Err(ChunkStoreError::TooMany);

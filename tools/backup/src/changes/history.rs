@@ -15,6 +15,7 @@ use super::{
     Watermark,
 };
 use crate::manifest::Manifest;
+use crate::timeline::Origin;
 
 /// Selects revisions of the change log.
 pub struct Query {
@@ -49,12 +50,13 @@ pub struct RevisionSummary {
 }
 
 impl Query {
-    /// Searches from each backup or rollback to the next, newest first, so that a recent mistake is found without
+    /// Searches from each backup, rollback or `origin` to the next, newest first, so that a recent mistake is found without
     /// reading the whole change log. `backups` must be in that order, and `recorded_to` is the last revision.
     pub async fn run(
         &self,
         chunk_store: &ChunkStore,
         backups: &[&Manifest],
+        origin: Option<&Origin>,
         recorded_to: i64,
     ) -> Result<History, ChunkStoreError> {
         let (mut names, mut history) = (Vec::new(), History::default());
@@ -62,6 +64,7 @@ impl Query {
         chunk_store.for_each(|name, _| names.extend((name.last > name.after).then_some(name))).await?;
         names.sort_unstable();
         let mut starts: Vec<_> = backups.iter().map(|one| (one.started, one.taken, one.revision)).collect();
+        starts.extend(origin.map(|origin| (origin.time, origin.time, origin.first_revision)));
         for Rollback { time, revision, .. } in chunk_store.rollbacks().await? {
             let at = starts.iter().position(|(started, ..)| *started < time);
             // Without an earlier backup, retention may have deleted the chunks.

@@ -21,11 +21,11 @@ mod rollback;
 mod survey;
 
 pub use access::{ACCESS_FORMAT, AccessCheck, AccessName, AccessState, AuthRow, fingerprint};
-pub use chain::{ChunkChain, ChunkRelevance, RecoveryPoint, RecoveryTarget};
+pub use chain::{ChunkChain, ChunkRelevance, Outage, RecoveryPoint, RecoveryTarget};
 pub use chunk::{CHUNK_BYTES, Chunk, ChunkError, Lease, Row, RowDigest, Watermark};
 pub use chunk_builder::{ChunkBuilder, WatchError, WatchStart};
 pub use chunk_store::{ChunkStore, ChunkStoreError, access_names, access_path};
 pub use history::{History, Query, RevisionSummary};
 pub use name::ChunkName;
 pub use rollback::{Period, Rollback};
-pub use survey::{HistoryId, Log, StoredChunk, Survey};
+pub use survey::{Log, StoredChunk, Survey};

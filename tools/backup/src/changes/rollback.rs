@@ -1,4 +1,5 @@
-//! Marks when a cluster went back to an earlier revision, as after a recovery from quorum loss.
+//! Marks when a cluster went back to an earlier revision without beginning a timeline, as etcd does after a recovery
+//! from quorum loss.
 //!
 //! The cluster keeps its ID and reuses revisions, so the change log then has two histories. A backup is continued only
 //! by the chunks of its [`Period`].
@@ -31,7 +32,7 @@ pub struct Period {
 impl Rollback {
     /// Returns the rollbacks of the change log at `prefix`, oldest first.
     pub async fn list(store: &dyn ObjectStore, prefix: &str) -> Result<Vec<Self>, ChunkStoreError> {
-        let listed = store.list(Some(&Path::from(format!("{prefix}/{}", layout::ROLLBACKS))));
+        let listed = store::list(store, format!("{prefix}/{}", layout::ROLLBACKS));
         let mut all: Vec<Self> = listed.try_filter_map(async |object| Ok(Self::parse(&object))).try_collect().await?;
         all.sort_unstable();
         Ok(all)
@@ -97,7 +98,7 @@ impl ChunkStore {
 
     /// Lists the change log, [`Self::without_abandoned`].
     pub async fn log(&self) -> Result<Option<Log>, ChunkStoreError> {
-        let logs = Survey::list(&*self.store, Some(&self.history())).await?.logs;
+        let logs = Survey::list(&*self.store, Some(self.timeline())).await?.logs;
         self.without_abandoned(logs.into_values().next()).await
     }
 
@@ -154,7 +155,7 @@ mod tests {
         let ahead = Timestamp::now().checked_add(5.minutes()).unwrap();
         let mut names = Vec::new();
         for (revision, unix_ms) in [(9, ahead.as_millisecond() - 1), (6, ahead.as_millisecond() + 1)] {
-            let watermarks = vec![Watermark { revision, unix_ms }];
+            let watermarks = vec![Watermark { revision, unix_ms, late_through: 0 }];
             let (name, bytes) = chunk_store.encode(&Chunk { watermarks, ..chunk(revision - 1, revision) }).unwrap();
             chunk_store.write(&name, bytes).await.unwrap();
             let check = AccessCheck { fingerprint: 1, revision, unix_ms };

@@ -1,8 +1,6 @@
 //! Summarizes the change logs of a store without replaying them.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
 
 use futures::TryStreamExt;
 use jiff::Timestamp;
@@ -11,9 +9,8 @@ use object_store::{ObjectMeta, ObjectStore};
 
 use super::{ChunkName, ChunkStore, ChunkStoreError};
 use crate::catalogue::{CLOCK_SKEW, modified};
-use crate::codec::DecryptionKeys;
-use crate::layout;
-use crate::manifest::Manifest;
+use crate::timeline::TimelineId;
+use crate::{layout, store};
 
 /// Maximum number of clusters in a survey. Each takes about 300 bytes of memory.
 pub(super) const CLUSTERS_MAX: usize = 50_000;
@@ -21,20 +18,15 @@ pub(super) const CLUSTERS_MAX: usize = 50_000;
 /// What a listing tells about change logs. It keeps no list of chunks, because there can be millions.
 #[derive(Debug, Default)]
 pub struct Survey {
-    pub logs: BTreeMap<HistoryId, Log>,
+    pub logs: BTreeMap<TimelineId, Log>,
     /// When each cluster first wrote to the store, if [`crate::catalogue::prune`] has noted that.
-    pub since: BTreeMap<HistoryId, Timestamp>,
+    pub since: BTreeMap<TimelineId, Timestamp>,
     /// The number of access states of each cluster.
-    pub access: BTreeMap<HistoryId, usize>,
+    pub access: BTreeMap<TimelineId, usize>,
+    /// The timelines that have an origin.
+    pub origins: Vec<TimelineId>,
     /// An unknown object in a change log.
     pub other: Option<Path>,
-}
-
-/// A cluster ID and branch, which together identify a revision history.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HistoryId {
-    pub cluster_id: String,
-    pub branch: Option<String>,
 }
 
 /// The ends of one change log.
@@ -57,10 +49,10 @@ pub struct StoredChunk {
 }
 
 impl Survey {
-    /// Lists the change log of one history, or of all.
-    pub async fn list(store: &dyn ObjectStore, only: Option<&HistoryId>) -> Result<Self, ChunkStoreError> {
-        let prefix = only.map_or_else(|| layout::CHANGES.to_owned(), HistoryId::prefix);
-        let (mut listed, mut survey) = (store.list(Some(&Path::from(prefix))), Self::default());
+    /// Lists the change log of one timeline, or of all.
+    pub async fn list(store: &dyn ObjectStore, only: Option<&TimelineId>) -> Result<Self, ChunkStoreError> {
+        let prefix = only.map_or_else(|| layout::CHANGES.to_owned(), TimelineId::prefix);
+        let (mut listed, mut survey) = (store::list(store, prefix), Self::default());
         while let Some(object) = listed.try_next().await? {
             survey.add(&object);
             if survey.logs.len().max(survey.since.len()).max(survey.access.len()) > CLUSTERS_MAX {
@@ -72,25 +64,30 @@ impl Survey {
 
     fn add(&mut self, object: &ObjectMeta) {
         let parts: Vec<&str> = object.location.as_ref().split('/').collect();
-        match parts[..] {
-            // Some tools create an empty object for each directory.
-            [_] | [_, _] | [_, _, layout::SINCE | layout::ACCESS | layout::ROLLBACKS] => {}
-            [_, _, layout::ROLLBACKS, _] => {}
-            [_, history, layout::ACCESS, _] => *self.access.entry(HistoryId::from_directory(history)).or_default() += 1,
-            [_, history, layout::SINCE, unix_ms] => {
+        // Some tools create an empty object for each directory.
+        let [_, timeline, _, ..] = parts[..] else { return };
+        let Ok(id) = timeline.parse::<TimelineId>() else {
+            self.other = Some(object.location.clone());
+            return;
+        };
+        match parts[2..] {
+            [layout::SINCE | layout::ACCESS | layout::ROLLBACKS] | [layout::ROLLBACKS, _] => {}
+            [layout::ORIGIN] => self.origins.push(id),
+            [layout::ACCESS, _] => *self.access.entry(id).or_default() += 1,
+            [layout::SINCE, unix_ms] => {
                 if let Some(time) = unix_ms.parse().ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) {
-                    let since = self.since.entry(HistoryId::from_directory(history)).or_insert(time);
+                    let since = self.since.entry(id).or_insert(time);
                     *since = time.min(*since);
                 }
             }
-            [_, history, name] => {
+            [name] => {
                 let Some(name) = ChunkName::parse(name) else {
                     self.other = Some(object.location.clone());
                     return;
                 };
                 let chunk = StoredChunk { name, stored: modified(object).unwrap_or_default() };
                 let new = Log { first: chunk, last: chunk, newest: chunk, has_rows: false };
-                self.logs.entry(HistoryId::from_directory(history)).or_insert(new).add(chunk);
+                self.logs.entry(id).or_insert(new).add(chunk);
             }
             _ => self.other = Some(object.location.clone()),
         }
@@ -130,34 +127,5 @@ impl StoredChunk {
             time.map_or(self.stored, |time| time.min(limit))
         });
         Ok((first, last))
-    }
-}
-
-impl HistoryId {
-    pub fn of(manifest: &Manifest) -> Self {
-        Self { cluster_id: manifest.cluster_id.clone(), branch: manifest.branch.clone() }
-    }
-
-    fn from_directory(name: &str) -> Self {
-        let (cluster_id, branch) = name.split_once('.').map_or((name, None), |(id, branch)| (id, Some(branch)));
-        Self { cluster_id: cluster_id.to_owned(), branch: branch.map(str::to_owned) }
-    }
-
-    pub fn prefix(&self) -> String {
-        layout::changes_prefix(&self.cluster_id, self.branch.as_deref())
-    }
-
-    /// Opens the change log, for reading only.
-    pub fn chunk_store(&self, store: &Arc<dyn ObjectStore>, keys: &DecryptionKeys) -> ChunkStore {
-        let cluster_id = crate::etcd::parse_id(&self.cluster_id).unwrap_or_default();
-        let chunk_store = ChunkStore::new(store.clone(), cluster_id).with_branch(self.branch.clone());
-        chunk_store.with_encryption(Vec::new(), keys.clone())
-    }
-}
-
-impl fmt::Display for HistoryId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cluster {}", self.cluster_id)?;
-        self.branch.iter().try_for_each(|branch| write!(f, " (branch {branch})"))
     }
 }

@@ -6,10 +6,11 @@ use serde_json::{Value, json};
 
 use super::flags::{self, StoreAccess};
 use super::listing::{Listing, escape, shell_word};
-use crate::changes::{History, HistoryId, Period, Query, RevisionSummary};
+use crate::changes::{ChunkStore, History, Period, Query, RevisionSummary};
 use crate::manifest::Manifest;
 use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, TargetTime};
+use crate::timeline::{Overview, TimelineId};
 use crate::{catalogue, etcd, layout, retention};
 
 /// Maximum number of gaps in the result, which must fit into [`crate::report::BYTES_MAX`].
@@ -35,9 +36,12 @@ pub struct Changes {
     /// List the changes of this cluster (ID in hexadecimal), if the store has several
     #[arg(long, value_name = "HEX", value_parser = etcd::normalize_id)]
     cluster_id: Option<String>,
-    /// List the changes of this backup's cluster and branch, if the store has several
+    /// List the changes of this backup's timeline, if the store has several
     #[arg(long, value_name = "ID", value_parser = layout::parse_id)]
     id: Option<String>,
+    /// List the changes of this timeline, if the store has several
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["id", "cluster_id"])]
+    timeline: Option<TimelineId>,
     #[command(flatten)]
     access: StoreAccess,
 }
@@ -63,20 +67,31 @@ impl Changes {
             return Err(Failure { error: Reason::InvalidArguments, message: "--since is after --until".to_owned() });
         }
         let (store, keys) = (self.access.open()?, self.access.keys()?);
-        let choice =
-            BackupSelector { id: self.id.clone(), cluster_id: self.cluster_id.clone(), ..BackupSelector::default() };
-        let chosen = restore::choose(&*store, &choice).await?.manifest;
-        let listed = catalogue::list(&*store, Some(&chosen.cluster_id)).await?;
-        let backups = listed.entries.iter().map(|entry| &entry.manifest);
-        let backups: Vec<_> = backups.filter(|backup| backup.history() == chosen.history()).collect();
-        let chunk_store = HistoryId::of(&chosen).chunk_store(&store, &keys);
+        let overview = Overview::read(&store, &keys).await?;
+        let timeline = match &self.id {
+            Some(id) => catalogue::read(&*store, id).await?.timeline_id(),
+            None => {
+                let (cluster_id, timeline) = (self.cluster_id.clone(), self.timeline.clone());
+                let found = restore::find(
+                    &overview,
+                    &BackupSelector { cluster_id, timeline, ..BackupSelector::default() },
+                    false,
+                )?;
+                found.descendants.last().map_or_else(|| found.backup.timeline_id(), |(id, ..)| (*id).clone())
+            }
+        };
+        let backups = overview.backups.entries.iter().map(|entry| &entry.manifest);
+        let backups: Vec<_> = backups.filter(|backup| backup.timeline_id() == timeline).collect();
+        let chunk_store = ChunkStore::for_timeline(&timeline, store, keys);
         let recorded_to = chunk_store.log().await?.map(|log| log.revision()).ok_or_else(|| Failure {
             error: Reason::ChangesMissing,
             message: "this store has no recorded changes of the cluster: `quorate-backup record` records them, and \
                       `quorate-backup undo` also works with a backup alone"
                 .to_owned(),
         })?;
-        let history = query.run(&chunk_store, &backups, recorded_to).await;
+        // Once the timeline has a backup, retention deletes the changes before it.
+        let origin = overview.origins.get(&timeline).filter(|_| backups.is_empty());
+        let history = query.run(&chunk_store, &backups, origin, recorded_to).await;
         let History { revisions, has_more, gaps } = history.map_err(restore::Error::from)?;
         let rollbacks = chunk_store.rollbacks().await?;
 
@@ -101,7 +116,7 @@ impl Changes {
             self.show_undo(&query.prefix, largest.revision, backup);
         }
         Ok(json!({"changes": {
-            "clusterId": chosen.cluster_id, "count": revisions.len(), "more": has_more, "recordedTo": recorded_to,
+            "clusterId": format!("{:x}", timeline.cluster_id), "count": revisions.len(), "more": has_more, "recordedTo": recorded_to,
             "gaps": gaps[gaps.len().saturating_sub(GAPS_MAX)..],
         }}))
     }
@@ -125,7 +140,7 @@ impl Changes {
     fn show_undo(&self, prefix: &[u8], revision: i64, backup: &Manifest) {
         let store = shell_word(self.access.redacted_url().as_bytes());
         let prefix = if prefix.is_empty() { "PREFIX".to_owned() } else { shell_word(prefix) };
-        let is_chosen = self.id.is_some() || self.cluster_id.is_some();
+        let is_chosen = self.id.is_some() || self.cluster_id.is_some() || self.timeline.is_some();
         let id = if is_chosen { format!(" --id={}", backup.id) } else { String::new() };
         self.listing.note(format!(
             "\nTo undo revision {revision}, for example, run this with your connection and store flags:\n  \

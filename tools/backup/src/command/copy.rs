@@ -2,10 +2,12 @@
 
 use jiff::Timestamp;
 use quorate_format::bbolt::Reader;
+use quorate_proto::timeline::{Parent, Recovery};
 use serde::Serialize;
 
 use crate::etcd::ClusterAccess;
-use crate::restore::{DataSource, Error, LockedDataDir, NewMember, RestoreOutcome, snapshot};
+use crate::restore::snapshot::{self, MemberInfo};
+use crate::restore::{DataSource, Error, LockedDataDir, NewMember, ReplayBase, RestoreOutcome};
 
 /// Minimum remaining TTL of leases in the copy: one day. No lease may expire before the clients have migrated to the
 /// copy and renew it there.
@@ -36,7 +38,7 @@ impl Copy {
     /// Restores the snapshot of the first member that serves one. Returns `None` if the data directory is already
     /// initialized.
     pub async fn run(self, source: &DataSource, members: &ClusterAccess) -> Result<Option<CopyReport>, Error> {
-        let Some(prepared) = self.member.prepare(source)? else { return Ok(None) };
+        let Some(mut prepared) = self.member.prepare(source)? else { return Ok(None) };
         let mut last = Err(Error::Incomplete);
         for endpoint in &members.endpoints {
             match fetch(members, endpoint, &prepared).await {
@@ -50,10 +52,12 @@ impl Copy {
                 }
             }
         }
-        let (snapshot, cluster_id, time) = last?;
+        let (snapshot, MemberInfo { cluster_id, nonce, .. }, time) = last?;
+        let revision = ReplayBase::from_snapshot(&snapshot)?.revision;
+        let parent = Some(Parent { cluster_id, nonce, revision, ..Parent::default() });
+        prepared.begin_timeline(&snapshot, "", Recovery { first_revision: revision, parent, ..Recovery::default() })?;
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
             prepared.restore(snapshot, None, Some(REMAINING_TTL_S), None).await?;
-        let revision = written.latest.max(written.compacted).max(1);
         let (cluster_id, new_cluster_id) = (format!("{cluster_id:x}"), format!("{new_id:x}"));
         Ok(Some(CopyReport { cluster_id, new_cluster_id, revision, time, keys: written.rows, database_bytes }))
     }
@@ -63,10 +67,10 @@ async fn fetch(
     source: &ClusterAccess,
     endpoint: &str,
     prepared: &LockedDataDir,
-) -> Result<(Reader, u64, Timestamp), Error> {
+) -> Result<(Reader, MemberInfo, Timestamp), Error> {
     let member = source.session(endpoint).await?;
     let info = snapshot::member_info(&member).await?;
     prepared.check_space(info.database_bytes, 0)?;
     let file = snapshot::fetch(&member, info.database_bytes, prepared.path()).await?;
-    Ok((Reader::new(file)?, info.cluster_id, Timestamp::now()))
+    Ok((Reader::new(file)?, info, Timestamp::now()))
 }

@@ -30,6 +30,10 @@ pub struct Export {
     /// Use only backups of this cluster (ID in hexadecimal)
     #[arg(long, value_name = "HEX", value_parser = crate::etcd::normalize_id)]
     pub cluster_id: Option<String>,
+
+    /// Use only backups of this timeline
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["id", "cluster_id"])]
+    pub timeline: Option<crate::timeline::TimelineId>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -159,7 +163,7 @@ mod tests {
     async fn export_writes_valid_snapshot_and_never_overwrites_file() {
         let (store, keys, dir) = (InMemory::new(), DecryptionKeys::default(), tempfile::tempdir().unwrap());
         let manifest = backup(&store).await;
-        let export = Export { output: dir.path().join("a.db"), id: None, cluster_id: None };
+        let export = Export { output: dir.path().join("a.db"), id: None, cluster_id: None, timeline: None };
         export.run(&store, &manifest, &keys).await.unwrap();
         let file = fs::read(&export.output).unwrap();
         assert_eq!(snapshot_file::verify(&mut file.as_slice(), file.len() as u64).unwrap(), 8192);
@@ -174,7 +178,7 @@ mod tests {
         let manifest = backup(&store).await;
         let part = object_store::path::Path::from(layout::backup_object("id", &manifest.parts[0].name));
         store.put(&part, "altered".into()).await.unwrap();
-        let export = Export { output: dir.path().join("a.db"), id: None, cluster_id: None };
+        let export = Export { output: dir.path().join("a.db"), id: None, cluster_id: None, timeline: None };
         assert_eq!(export.run(&store, &manifest, &keys).await.unwrap_err().reason(), Reason::BackupDamaged);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }

@@ -11,12 +11,13 @@ use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
 use crate::catalogue;
-use crate::changes::{HistoryId, Survey};
+use crate::changes::{ChunkStore, Survey};
 use crate::codec::DecryptionKeys;
 use crate::report::{Failure, Reason};
+use crate::timeline::TimelineId;
 
-/// Maximum number of clusters in the result, which must fit in 4 KiB. Each takes up to 150 bytes.
-const RECORDED_MAX: usize = 20;
+/// Maximum number of clusters in the result, which must fit in 4 KiB. Each takes up to 240 bytes.
+const RECORDED_MAX: usize = 14;
 
 #[derive(clap::Args)]
 pub struct List {
@@ -44,7 +45,7 @@ pub async fn run(List { access, allow_missing_store }: List) -> Result<Value, Fa
     for entry in &listed.entries {
         let mut line = json!(entry.manifest.report());
         line["storedBytes"] = json!(entry.stored_bytes);
-        if let Some((time, revision)) = recorded.get(&HistoryId::of(&entry.manifest)) {
+        if let Some((time, revision)) = recorded.get(&entry.manifest.timeline_id()) {
             line["recordedTo"] = json!({"revision": revision, "time": time});
         }
         // Writing fails if the reader has closed the pipe.
@@ -54,9 +55,9 @@ pub async fn run(List { access, allow_missing_store }: List) -> Result<Value, Fa
     }
     let mut newest_first: Vec<_> = recorded.into_iter().collect();
     newest_first.sort_by_key(|(_, end)| std::cmp::Reverse(*end));
-    let clusters = newest_first.into_iter().take(RECORDED_MAX).map(|(history, (time, revision))| {
-        let mut cluster = json!({"clusterId": history.cluster_id, "revision": revision, "time": time});
-        if let Some(branch) = history.branch {
+    let clusters = newest_first.into_iter().take(RECORDED_MAX).map(|(timeline, (time, revision))| {
+        let mut cluster = json!({"clusterId": format!("{:x}", timeline.cluster_id), "timeline": timeline, "revision": revision, "time": time});
+        if let Some(branch) = timeline.branch {
             cluster["branch"] = json!(branch);
         }
         cluster
@@ -69,13 +70,13 @@ pub async fn run(List { access, allow_missing_store }: List) -> Result<Value, Fa
 async fn recorded(
     store: &Arc<dyn ObjectStore>,
     keys: &DecryptionKeys,
-) -> Result<BTreeMap<HistoryId, (Timestamp, i64)>, Failure> {
+) -> Result<BTreeMap<TimelineId, (Timestamp, i64)>, Failure> {
     let mut ends = BTreeMap::new();
-    for (history, log) in Survey::list(&**store, None).await?.logs {
-        let chunk_store = history.chunk_store(store, keys);
+    for (timeline, log) in Survey::list(&**store, None).await?.logs {
+        let chunk_store = ChunkStore::for_timeline(&timeline, store.clone(), keys.clone());
         let Some(log) = chunk_store.without_abandoned(Some(log)).await? else { continue };
         let (_, time) = log.last.times(&chunk_store).await?;
-        ends.insert(history, (time, log.revision()));
+        ends.insert(timeline, (time, log.revision()));
     }
     Ok(ends)
 }

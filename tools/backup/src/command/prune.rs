@@ -48,7 +48,7 @@ impl Prune {
     pub async fn run(self) -> Result<Value, Failure> {
         let Self { access, cluster_id, retention } = self;
         let scope = cluster_id.as_deref().map_or(Scope::All, Scope::Cluster);
-        let pruned = catalogue::prune(&*access.open()?, scope, retention, Timestamp::now()).await?;
+        let pruned = catalogue::prune(&access.open()?, &access.keys()?, scope, retention, Timestamp::now()).await?;
         pruned.failure.clone().map_or_else(|| Ok(json!(report(&pruned))), Err)
     }
 }
@@ -82,6 +82,7 @@ pub(super) fn report(pruned: &PruneOutcome) -> Report {
         pruned: Some(pruned.ids.len()),
         pruned_ids: fitting.cloned().collect(),
         catalogue: Some(pruned.remaining.summary()),
+        live_timelines: Some(pruned.live_timelines),
         ..Report::default()
     }
 }

@@ -1,22 +1,26 @@
 //! `quorate-backup restore`
 
-use std::fs::File;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use object_store::path::Path as Location;
 use object_store::{ObjectStore, ObjectStoreExt};
 use quorate_format::bbolt::Reader;
+use quorate_proto::timeline::{Parent, Recovery, Timeline};
 use serde::Serialize;
 
-use crate::catalogue;
 use crate::changes::{ChunkStore, ChunkStoreError};
+use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
-use crate::restore::access::{Access, Recording};
+use crate::report::Failure;
+use crate::restore::access::Access;
 use crate::restore::{
-    BackupSelector, DataSource, Error, LOST_LEASE_TTL_S, LastVersions, NewMember, Replay, ReplayBase, RestoreOutcome,
-    SelectedState, StateSelector, await_recorder, snapshot,
+    BackupSelector, DataSource, Error, LOST_LEASE_TTL_S, LastVersions, NewMember, ReplayBase, RestoreOutcome,
+    SelectedState, StateSelector, snapshot,
 };
 use crate::store::ClientError;
+use crate::timeline::{Overview, TimelineId};
+use crate::transfer;
 
 /// The operator shows warnings too, so this also names its field.
 const USE_LATEST: &str = "--latest (on Kubernetes: select.latest) includes them";
@@ -27,9 +31,8 @@ pub struct Restore {
     #[command(flatten)]
     pub choice: StateSelector,
 
-    /// With --latest: succeed without a data directory if the store has no backup and no recorded change. Implies
-    /// --idempotent
-    #[arg(long, requires = "latest", conflicts_with_all = ["at", "at_revision", "snapshot"])]
+    /// Succeed without a data directory if the store has no backup and no recorded change. Implies --idempotent
+    #[arg(long, conflicts_with_all = ["at", "at_revision", "snapshot"])]
     pub allow_empty: bool,
 
     /// With --allow-empty: take a missing directory of a file:// store for an empty store. Only for a volume that is
@@ -38,27 +41,26 @@ pub struct Restore {
     pub allow_missing_store: bool,
 
     /// Restore this object in the store, a file from `etcdctl snapshot save`, instead of a backup
-    #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id", "latest"])]
+    #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id", "timeline", "latest"])]
     pub snapshot: Option<String>,
 
     #[command(flatten)]
     pub member: NewMember,
 
-    /// Increase the latest revision by this amount, so that clients never see the revision decrease
-    #[arg(long, value_name = "REVISIONS", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Raise the revision by this much, and compact there, so that clients list their keys again; 0 keeps the revision
+    /// and its history. Default: 1000000000, or a multiple if the store has higher revisions
+    #[arg(long, value_name = "REVISIONS")]
     pub bump_revision: Option<u64>,
 
-    /// Bump from the highest revision of the other clusters in the store, if that is higher than the backup's
-    #[arg(long, requires = "bump_revision", conflicts_with = "snapshot")]
-    pub bump_above_store: bool,
-
     /// Bump from this revision, if it is higher than the restored data's
-    #[arg(long, value_name = "REVISION", requires = "bump_revision")]
+    #[arg(long, value_name = "REVISION")]
     pub bump_above: Option<i64>,
 
-    /// Mark all revisions as compacted, which forces watchers to resync after the restore
-    #[arg(long, requires = "bump_revision")]
-    pub mark_compacted: bool,
+    /// Every bump does what these flags of release 0.2.0 asked for.
+    #[arg(long, hide = true)]
+    bump_above_store: bool,
+    #[arg(long, hide = true)]
+    mark_compacted: bool,
 }
 
 /// Result of a restore.
@@ -83,7 +85,7 @@ pub struct RestoreReport {
     pub database_bytes: u64,
     /// Number of MVCC rows replayed from the change log.
     pub changes: u64,
-    /// The point in time reached by a restore with `--at`, `--at-revision` or `--latest`.
+    /// The point in time reached by a restore with recorded changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached_time: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,54 +105,54 @@ impl Restore {
             bump_above_store: _,
             bump_above: _,
         } = self.clone();
-        let StateSelector { backup: BackupSelector { id, cluster_id, at, at_revision }, latest } = choice;
+        let StateSelector { backup: BackupSelector { id, cluster_id, timeline, at, at_revision }, latest, .. } = choice;
         // A query may contain a token.
         let url = redacted_url.split('?').next().unwrap_or_default().trim_end_matches('/').to_owned();
         let at = at.map(|at| if at.is_now { "now".to_owned() } else { at.time.to_string() });
-        DataSource::Store { url, snapshot, id, cluster_id, at, at_revision, latest, bump_revision }
+        DataSource::Store { url, snapshot, id, cluster_id, timeline, at, at_revision, latest, bump_revision }
     }
 
-    /// Restores the chosen backup. `fetch` writes the backup's database to the given file, and verifies it against the
-    /// manifest.
-    ///
-    /// Returns `None` if the data directory is already initialized.
+    /// Restores the chosen state. Returns `None` if the data directory is already initialized.
     pub async fn run(
         &self,
         source: &DataSource,
         state: &SelectedState,
-        store: &dyn ObjectStore,
-        chunk_store: ChunkStore,
-        fetch: impl AsyncFnOnce(File) -> Result<File, Error>,
+        store: &Arc<dyn ObjectStore>,
+        keys: &DecryptionKeys,
     ) -> Result<Option<RestoreReport>, Error> {
         let Some(mut prepared) = self.member.prepare(source)? else { return Ok(None) };
-        if prepared.has_peers() && self.choice.backup.at.is_some_and(|at| at.is_now) {
-            return Err(Error::AmbiguousNow);
-        }
-        let (manifest, target) = (&state.backup.manifest, state.target);
-        let objects = match target {
-            Some(target) => {
-                await_recorder(&chunk_store, manifest.revision, target).await;
-                chunk_store.objects(manifest.revision, target).await?
-            }
-            None => Vec::new(),
-        };
+        let (manifest, changes) = (&state.backup.manifest, state.list_changes().await?);
         // With a compaction, the space for the changes is known only once they have been read.
-        let changes = objects.iter().filter(|(name, _)| name.last > manifest.revision && !self.mark_compacted);
-        prepared.check_space(manifest.database_bytes, changes.map(|(_, bytes)| bytes).sum())?;
+        let compacts = self.bump_revision != Some(0);
+        prepared.check_space(manifest.database_bytes, if compacts { 0 } else { changes.stored_bytes })?;
 
-        let snapshot = Reader::new(fetch(snapshot::temporary_file(prepared.path())?).await?)?;
+        let file = snapshot::temporary_file(prepared.path())?;
+        let snapshot = Reader::new(transfer::download(&**store, manifest, keys, file).await?)?;
         let base = ReplayBase::from_snapshot(&snapshot)?;
-        let Access { buckets, warning } = self.access(state, &chunk_store, &snapshot).await?;
+        let Access { buckets, warning } = match state.segments.is_empty() && !self.choice.latest {
+            true => backup_only(&ChunkStore::for_backup(manifest, store.clone(), keys.clone()), manifest).await,
+            false => state.access(&snapshot).await?,
+        };
         prepared.replaced = buckets;
-        let names: Vec<_> = objects.into_iter().map(|(name, _)| name).collect();
-        let start = |target| Replay::start(chunk_store.clone(), names.clone(), chunk_store.cluster_id(), &base, target);
-        if let Some(target) = target.filter(|_| self.mark_compacted) {
-            prepared.last_versions = Some(LastVersions::find(start(target), base.revision).await?);
-        }
-        let replay = target.map(start);
-        let bump = self.bump(manifest.revision, self.highest_in_store(store, manifest).await);
+        let revision = match changes.replay(&base) {
+            Some(replay) if compacts => {
+                prepared.last_versions.insert(LastVersions::find(replay, base.revision).await?).reached
+            }
+            Some(replay) => replay.dry_run().await?.revision,
+            None => base.revision,
+        };
+        let highest = match state.highest_revision {
+            None if compacts => highest_in_store(store, keys).await,
+            known => known,
+        };
+        let bumped_to = self.bumped(revision, highest)?;
+        let TimelineId { cluster_id, nonce, branch } = state.timeline();
+        let (branch, backup) = (branch.unwrap_or_default(), manifest.id.clone());
+        let parent = Some(Parent { cluster_id, nonce, branch, revision, backup });
+        let recovery = Recovery { first_revision: bumped_to.unwrap_or(revision), parent, ..Recovery::default() };
+        prepared.begin_timeline(&snapshot, &manifest.database_sha256, recovery)?;
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached, keys_with_assumed_ttl } =
-            prepared.restore(snapshot, bump, None, replay).await?;
+            prepared.restore(snapshot, bumped_to.or(state.last_bump()), None, changes.replay(&base)).await?;
         let received = reached.and_then(|reached| reached.time());
         let assumed = (keys_with_assumed_ttl > 0).then(|| {
             format!("keys whose lease's TTL wasn't recorded, and is now {LOST_LEASE_TTL_S} s: {keys_with_assumed_ttl}")
@@ -158,11 +160,11 @@ impl Restore {
         let warnings: Vec<String> = [warning, state.backup.warning.clone(), assumed].into_iter().flatten().collect();
         Ok(Some(RestoreReport {
             id: manifest.id.clone(),
-            cluster_id: Some(manifest.cluster_id.clone()),
+            cluster_id: Some(format!("{cluster_id:x}")),
             new_cluster_id: format!("{new_id:x}"),
-            revision: written.latest.max(written.compacted).max(1),
+            revision,
             time: received.filter(|_| written.changes > 0).unwrap_or(manifest.taken),
-            bumped_to: written.bumped,
+            bumped_to,
             keys: written.rows,
             database_bytes,
             changes: written.changes,
@@ -171,76 +173,45 @@ impl Restore {
         }))
     }
 
-    /// Returns the number of revisions to add to `revision`. An earlier restore may have bumped the one that clients
-    /// know, to at most `in_store` or `--bump-above`.
-    fn bump(&self, revision: i64, in_store: Option<i64>) -> Option<u64> {
-        let lead = in_store.max(self.bump_above).and_then(|known| u64::try_from(known.saturating_sub(revision)).ok());
-        Some(self.bump_revision?.saturating_add(lead.unwrap_or(0)))
-    }
-
-    /// Returns the highest revision in the backups of other clusters, for `--bump-above-store`.
-    async fn highest_in_store(&self, store: &dyn ObjectStore, backup: &Manifest) -> Option<i64> {
-        if !self.bump_above_store {
-            return None;
-        }
-        // The credentials may permit no listing.
-        let listed = catalogue::list(store, None).await.inspect_err(|error| {
-            tracing::warn!(error = error as &dyn std::error::Error, "can't list the other clusters' revisions");
-        });
-        let all = listed.iter().flat_map(|listed| &listed.entries).map(|entry| &entry.manifest);
-        all.filter(|other| other.history() != backup.history()).map(|other| other.revision).max()
-    }
-
-    /// Returns the recorded users, roles and policy, and a warning about whatever the restore leaves out.
-    async fn access(
-        &self,
-        state: &SelectedState,
-        chunk_store: &ChunkStore,
-        snapshot: &Reader,
-    ) -> Result<Access, Error> {
-        let (backup, is_latest) = (&state.backup.manifest, self.choice.latest);
-        match state.target {
-            Some(target) => {
-                let log = match is_latest {
-                    true => state.log,
-                    false => chunk_store.log().await?,
-                };
-                Recording { chunk_store, backup, log, target, is_latest }.access(snapshot).await
-            }
-            None if is_latest => Ok(Access::default()),
-            // The backup alone must be restorable, whatever the state of the change log.
-            None => {
-                let warning = omitted_changes(chunk_store, backup).await.unwrap_or_else(|error| {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "can't list the recorded changes");
-                    Some("the store may have recorded changes after this backup, but they can't be listed".to_owned())
-                });
-                Ok(Access { warning, ..Access::default() })
-            }
-        }
+    /// Returns the revision at which data that ends at `revision` continues, or `None` if it isn't bumped.
+    ///
+    /// Clients may have seen more than `highest`, the store's last revision, so it stays half a bump above that. Only
+    /// whole bumps are added, so that each member gets the same result although a recorder still runs.
+    fn bumped(&self, revision: i64, highest: Option<i64>) -> Result<Option<i64>, Error> {
+        let amount @ 1.. = self.bump_revision.unwrap_or(Timeline::BUMP.cast_unsigned()) else { return Ok(None) };
+        let base = revision.max(self.bump_above.unwrap_or(0));
+        let lead = highest.map_or(0, |highest| highest.saturating_sub(base).max(0).cast_unsigned());
+        let total = lead.saturating_add(amount / 2).div_ceil(amount).max(1).checked_mul(amount);
+        let overflow = quorate_restore::Error::BumpOverflow { amount, latest: base };
+        Ok(Some(total.and_then(|total| base.checked_add_unsigned(total)).ok_or(overflow)?))
     }
 
     /// Restores a snapshot file. Returns `None` if the data directory is already initialized.
     pub async fn run_from_snapshot(
         self,
         source: &DataSource,
-        store: &dyn ObjectStore,
+        store: &Arc<dyn ObjectStore>,
+        keys: &DecryptionKeys,
         name: &str,
     ) -> Result<Option<RestoreReport>, Error> {
-        let Some(prepared) = self.member.prepare(source)? else { return Ok(None) };
+        let Some(mut prepared) = self.member.prepare(source)? else { return Ok(None) };
         let to_error = |error| Error::File { name: name.to_owned(), source: ClientError(error) };
         let found = store.head(&Location::from(name)).await.map_err(to_error)?;
         prepared.check_space(found.size, 0)?;
-        let snapshot = Reader::new(snapshot::download(store, name, prepared.path()).await?)?;
-        let bump = self.bump(ReplayBase::from_snapshot(&snapshot)?.revision, None);
+        let snapshot = Reader::new(snapshot::download(&**store, name, prepared.path()).await?)?;
+        let revision = ReplayBase::from_snapshot(&snapshot)?.revision;
+        let bumped_to = self.bumped(revision, highest_in_store(store, keys).await)?;
+        let recovery = Recovery { first_revision: bumped_to.unwrap_or(revision), ..Recovery::default() };
+        prepared.begin_timeline(&snapshot, name, recovery)?;
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, .. } =
-            prepared.restore(snapshot, bump, None, None).await?;
+            prepared.restore(snapshot, bumped_to, None, None).await?;
         Ok(Some(RestoreReport {
             id: name.to_owned(),
             cluster_id: None,
             new_cluster_id: format!("{new_id:x}"),
-            revision: written.latest.max(written.compacted).max(1),
+            revision,
             time: Timestamp::from_millisecond(found.last_modified.timestamp_millis()).unwrap_or_default(),
-            bumped_to: written.bumped,
+            bumped_to,
             keys: written.rows,
             database_bytes,
             changes: 0,
@@ -248,6 +219,22 @@ impl Restore {
             warning: None,
         }))
     }
+}
+
+/// Returns `None` if the store can't be listed. A named backup must be restorable even then.
+async fn highest_in_store(store: &Arc<dyn ObjectStore>, keys: &DecryptionKeys) -> Option<i64> {
+    let overview = Overview::read(store, keys).await;
+    let warn = |failure: &Failure| tracing::warn!(error = failure.message, "can't list the revisions in the store");
+    overview.inspect_err(warn).ok().map(|overview| overview.highest_revision())
+}
+
+/// Keeps the backup's users, roles and policy, and warns of the recorded changes that are left out.
+async fn backup_only(chunk_store: &ChunkStore, backup: &Manifest) -> Access {
+    let warning = omitted_changes(chunk_store, backup).await.unwrap_or_else(|error| {
+        tracing::warn!(error = &error as &dyn std::error::Error, "can't list the recorded changes");
+        Some("the store may have recorded changes after this backup, but they can't be listed".to_owned())
+    });
+    Access { warning, ..Access::default() }
 }
 
 /// Returns a warning if the store has recorded changes after the backup.

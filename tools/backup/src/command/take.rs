@@ -15,6 +15,10 @@ use crate::manifest::Compression;
 use crate::report::Failure;
 use crate::retention::Retention;
 use crate::take::{self, BackupSpec, CompletedBackup};
+use crate::timeline::Origin;
+
+const NO_ORIGIN: &str = "can't store which timeline this cluster continues, so a restore may ask which one to use";
+const SEVERAL_TIMELINES: &str = "the store has several live timelines, so a restore will ask which one to use";
 
 /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep
 #[derive(clap::Args)]
@@ -67,14 +71,19 @@ impl Take {
         };
         let store = target.open()?;
         let taken = take::take(&*store, &spec, &stop).await;
-        let CompletedBackup { manifest, existed, warning } =
+        let CompletedBackup { manifest, existed, warning, timeline } =
             taken.map_err(|error| Failure::new(error.reason(), &error))?;
-        let (cluster_id, branch) = manifest.history();
-        let pruning = catalogue::prune(&*store, Scope::Branch(cluster_id, branch), retention, Timestamp::now());
+        let mut warnings = Vec::from_iter(warning);
+        if let Err(failure) = Origin::announce(&store, &spec.keys, &manifest.timeline_id(), timeline.as_ref()).await {
+            tracing::warn!(error = failure.message, "{NO_ORIGIN}");
+            warnings.push(NO_ORIGIN.to_owned());
+        }
+        let scope = Scope::Branch(&manifest.cluster_id, manifest.branch.as_deref());
+        let pruning = catalogue::prune(&store, &spec.keys, scope, retention, Timestamp::now());
         // The backup is complete, even if pruning fails.
         let (mut report, prune_failure) = match stop.run_until_cancelled(pruning).await {
             Some(Ok(pruned)) => (prune::report(&pruned), pruned.failure),
-            Some(Err(error)) => (Report::default(), Some(error.into())),
+            Some(Err(failure)) => (Report::default(), Some(failure)),
             None => (Report::default(), Some(Failure::stopped())),
         };
         report.backup = Some(manifest.report());
@@ -86,7 +95,11 @@ impl Take {
         if existed {
             tracing::warn!(id, taken = %manifest.taken, "this backup exists already, so no new one was taken");
         }
-        (report.existed, report.warning) = (existed, warning);
+        if let Some(count @ 2..) = report.live_timelines {
+            tracing::warn!(count, "{SEVERAL_TIMELINES}");
+            warnings.push(SEVERAL_TIMELINES.to_owned());
+        }
+        (report.existed, report.warning) = (existed, (!warnings.is_empty()).then(|| warnings.join("; ")));
         Ok(json!(report))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ArgGroup;
@@ -11,16 +12,17 @@ use serde_json::{Value, json};
 
 use super::flags::{self, MemberArguments, StoreAccess};
 use super::listing::{Listing, escape};
-use crate::changes::{ChunkStore, RecoveryTarget};
+use crate::changes::RecoveryTarget;
+use crate::codec::DecryptionKeys;
 use crate::report::{Failure, Reason};
-use crate::restore::{self, BackupSelector, SelectedBackup, TargetTime};
+use crate::restore::{self, BackupSelector, SelectedBackup, SelectedState, StateSelector, TargetTime};
 use crate::transfer;
 use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Past, Plan, Rules, Source, Spool};
 
 /// Brings an earlier state of one prefix back into the running cluster
 #[derive(clap::Args)]
 #[command(group(ArgGroup::new("recorded").args(["at", "at_revision"])))]
-#[command(group(ArgGroup::new("backup").args(["id", "cluster_id"]).multiple(true).requires("store")))]
+#[command(group(ArgGroup::new("backup").args(["id", "cluster_id", "timeline"]).multiple(true).requires("store")))]
 // clap fills `access` if an argument of its group is given, but leaves the group of a nested struct empty.
 #[command(mut_arg("store", |store| store.required(false).group("StoreAccess")))]
 pub struct Undo {
@@ -116,7 +118,7 @@ impl Undo {
             return Ok((None, Past::from_cluster(cluster, &self.prefix, at, self.until_revision, spool).await?));
         };
         let (store, keys) = (access.open()?, access.keys()?);
-        let backup = self.choose(&*store, cluster.id).await?;
+        let SelectedState { backup, segments, .. } = self.choose(&store, &keys, cluster.id).await?;
         let file = tempfile::tempfile_in(&dir).map_err(Error::Spool)?;
         let snapshot =
             transfer::download(&*store, &backup.manifest, &keys, file).await.map_err(restore::Error::from)?;
@@ -124,8 +126,7 @@ impl Undo {
         let until = self.until.map(|until| RecoveryTarget::UnixMs(until.time.as_millisecond()));
         let source = Source {
             prefix: self.prefix.clone(),
-            chunk_store: ChunkStore::for_backup(&backup.manifest, store, keys),
-            at,
+            segments,
             // A backup alone must work without a change log.
             until: at.and(until.or(self.until_revision.map(RecoveryTarget::Revision))),
         };
@@ -133,18 +134,27 @@ impl Undo {
     }
 
     /// Prefers the running cluster's backups, because a store also has those from before a restore.
-    async fn choose(&self, store: &dyn ObjectStore, live: u64) -> Result<SelectedBackup, Failure> {
-        let own_id = format!("{live:x}");
+    async fn choose(
+        &self,
+        store: &Arc<dyn ObjectStore>,
+        keys: &DecryptionKeys,
+        live: u64,
+    ) -> Result<SelectedState, Failure> {
         let mut preferred = self.choice.clone();
-        preferred.cluster_id.get_or_insert_with(|| own_id.clone());
-        let backup = match restore::choose(store, &preferred).await {
-            Err(Failure { error: Reason::BackupMissing, .. }) => restore::choose(store, &self.choice).await?,
+        preferred.cluster_id.get_or_insert_with(|| format!("{live:x}"));
+        let choose = async |backup| {
+            let selector = StateSelector { backup, ..StateSelector::default() };
+            selector.choose(store, keys).await?.ok_or_else(|| selector.empty_error())
+        };
+        let state = match choose(preferred).await {
+            Err(Failure { error: Reason::BackupMissing, .. }) => choose(self.choice.clone()).await?,
             result => result?,
         };
-        if backup.manifest.cluster_id != own_id && !self.allow_other_cluster {
-            return Err(Error::OtherCluster { backup: backup.manifest.cluster_id, live }.into());
+        let found = state.timeline().cluster_id;
+        if found != live && !self.allow_other_cluster {
+            return Err(Error::OtherCluster { backup: format!("{found:x}"), live }.into());
         }
-        Ok(backup)
+        Ok(state)
     }
 
     /// Fails if the flags select nothing, so that a wrong prefix or time doesn't look like a success.

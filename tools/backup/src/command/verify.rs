@@ -6,12 +6,10 @@ use object_store::ObjectStore;
 use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
-use crate::changes::ChunkStore;
 use crate::codec::DecryptionKeys;
 use crate::manifest::Encryption;
 use crate::report::Failure;
-use crate::restore::access::Recording;
-use crate::restore::{self, ReplayBase, SelectedBackup, SelectedState, StateSelector};
+use crate::restore::{ReplayBase, SelectedBackup, SelectedState, StateSelector};
 use crate::transfer;
 
 /// Verifies a backup by reading all of it; writes nothing
@@ -36,10 +34,11 @@ impl Verify {
         keys: DecryptionKeys,
         state: &SelectedState,
     ) -> Result<Value, Failure> {
-        let SelectedState { backup: SelectedBackup { manifest, warning }, target, log } = state;
+        let SelectedState { backup: SelectedBackup { manifest, warning }, segments, .. } = state;
         // Without the private key, only the parts' checksums can be verified. Verifying a PITR target means decoding
         // the change log, so it requires the key.
-        let should_decode = manifest.encryption == Encryption::None || !keys.identities.is_empty() || target.is_some();
+        let should_decode =
+            manifest.encryption == Encryption::None || !keys.identities.is_empty() || !segments.is_empty();
         let read = match should_decode {
             true => transfer::download(&*store, manifest, &keys, std::io::sink()).await.map(drop),
             false => transfer::check_parts(&*store, manifest).await,
@@ -47,14 +46,11 @@ impl Verify {
         read.map_err(|error| Failure::new(error.reason(), &error))?;
         let checked = if should_decode { "contents" } else { "checksums" };
         let mut report = json!({"verified": manifest.report(), "opened": should_decode, "checked": checked});
-        if let Some(target) = *target {
-            let chunk_store = ChunkStore::for_backup(manifest, store, keys);
-            restore::await_recorder(&chunk_store, manifest.revision, target).await;
-            let is_latest = self.choice.latest;
-            Recording { chunk_store: &chunk_store, backup: manifest, log: *log, target, is_latest }.verify().await?;
-            let reached =
-                restore::verify_replay(chunk_store, &ReplayBase::from_revision(manifest.revision), target).await;
-            let reached = reached.map_err(|error| Failure::new(error.reason(), &error))?;
+        let changes = state.list_changes().await?;
+        if let Some((last, replay)) = segments.last().zip(changes.replay(&ReplayBase::from_revision(manifest.revision)))
+        {
+            last.recording(manifest).await?.verify().await?;
+            let reached = replay.dry_run().await?;
             report["reached"] = json!(reached.revision);
             report["reachedTime"] = json!(reached.time().unwrap_or(manifest.taken));
         } else if self.choice.latest {

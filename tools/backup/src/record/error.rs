@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::changes::{ChunkStoreError, WatchError};
-use crate::report::Reason;
+use crate::report::{Failure, Reason};
 use crate::{etcd, restore};
 
 /// A transient or fatal error that interrupts recording.
@@ -20,6 +20,10 @@ pub enum Error {
     StreamClosed,
     #[error("the endpoints belong to cluster {found:x}, not to {wanted:x}")]
     WrongCluster { wanted: u64, found: u64 },
+    #[error("the cluster has another timeline")]
+    OtherTimeline { nonce: u64 },
+    #[error("{}", .0.message)]
+    Origin(Failure),
     #[error("the recorder stopped before it could store the changes after revision {stored}")]
     Unflushed { stored: i64, source: Option<ChunkStoreError> },
     #[error("{} can't hold a snapshot: set --spool or TMPDIR to a writable directory", path.display())]
@@ -45,7 +49,8 @@ impl Error {
             Self::Unflushed { source, .. } => source.as_ref().map_or(Reason::StoreUnavailable, ChunkStoreError::reason),
             Self::Spool { .. } | Self::UnknownPolicy | Self::OldCluster => Reason::Other,
             Self::Snapshot(error) => error.reason(),
-            Self::WrongCluster { .. } => Reason::WrongCluster,
+            Self::WrongCluster { .. } | Self::OtherTimeline { .. } => Reason::WrongCluster,
+            Self::Origin(failure) => failure.error,
             Self::Watch(error) if error.is_gap() => Reason::ChangesMissing,
             Self::Watch(_) => Reason::ClusterUnavailable,
             Self::ChunkStore(error) => error.reason(),

@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture, OptionFuture};
 use jiff::Timestamp;
 use quorate_format::short_error_chain;
+use quorate_proto::timeline::Timeline;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +25,8 @@ use crate::changes::{AccessCheck, Chunk, ChunkBuilder, ChunkStore, ChunkStoreErr
 use crate::etcd::ClusterAccess;
 use crate::monitor::Monitor;
 use crate::report::Reason;
+use crate::restore::{self, snapshot};
+use crate::timeline::{Origin, record};
 
 /// After this long or this many intervals without writes, the recorder stores an empty chunk as a heartbeat.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
@@ -36,6 +39,8 @@ const STORE_TIME_RESOLUTION: Duration = Duration::from_secs(1);
 /// because etcd can take a minute to fragment a very large revision, and sends nothing meanwhile. Keepalive pings
 /// detect a dead connection sooner.
 const STALL_TIMEOUT: Duration = Duration::from_secs(180);
+/// A member responds to each request for progress. After a longer delay, it or the recorder has been paused.
+const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -98,10 +103,23 @@ impl Recorder {
 
     /// Records until it is stopped. Returns an error if the endpoints belong to another cluster, if the store
     /// refuses plaintext from the start, or if received changes could not be flushed at shutdown.
-    pub async fn run(self) -> Result<(), Error> {
-        tokio::select! {
-            never = base_backup::check_forever(self.chunk_store.clone(), self.monitor.clone()) => match never {},
-            result = self.record_until_stopped() => result,
+    pub async fn run(mut self) -> Result<(), Error> {
+        loop {
+            let Self { settings, chunk_store, monitor, stop, .. } = &self;
+            let (settings, chunk_store, monitor, stop) =
+                (settings.clone(), chunk_store.clone(), monitor.clone(), stop.clone());
+            let check_backups = async {
+                // Until then, the timeline isn't known.
+                monitor.resumed().await;
+                base_backup::check_forever(chunk_store.clone(), monitor.clone()).await
+            };
+            let result = tokio::select! {
+                never = check_backups => match never {},
+                result = self.record_until_stopped() => result,
+            };
+            let Err(Error::OtherTimeline { nonce }) = result else { return result };
+            monitor.on_other_timeline();
+            self = Self::new(settings, chunk_store.with_nonce(nonce), monitor, stop);
         }
     }
 
@@ -118,6 +136,12 @@ impl Recorder {
                     if !self.stop.is_cancelled() {
                         continue;
                     }
+                }
+                Err(error @ Error::OtherTimeline { .. }) => {
+                    // The new timeline can't be restored without the end of this one, however long the store is down.
+                    self.push_without_ttls();
+                    self.write_until(UploadQueue::is_empty, None).await;
+                    return self.finish(SHUTDOWN_TIMEOUT).await.and(Err(error));
                 }
                 Err(error) if matches!(error.reason(), Reason::WrongCluster | Reason::EncryptionRequired) => {
                     return self.finish(SHUTDOWN_TIMEOUT).await.and(Err(error));
@@ -191,9 +215,13 @@ impl Recorder {
                 }
                 response = watch.next() => {
                     let response = response?;
-                    last_response = Instant::now();
+                    let silence = std::mem::replace(&mut last_response, Instant::now()).elapsed();
                     self.monitor.on_received(response.header.as_ref().map_or(0, |header| header.revision));
                     let Some(builder) = &mut self.builder else { return Ok(WatchExit::QueueFull) };
+                    if silence > interval + RESPONSE_DELAY_MAX {
+                        // The response may have waited in a buffer, so its revision is outdated.
+                        builder.mark_outage(watch.current_revision().await?);
+                    }
                     if let Err(error) = builder.push(response, Timestamp::now().as_millisecond()) {
                         self.handle_gap(&error, watch.revision);
                         return Err(error.into());
@@ -244,10 +272,20 @@ impl Recorder {
         if member.cluster_id != *cluster_id {
             return Err(Error::WrongCluster { wanted: *cluster_id, found: member.cluster_id });
         }
+        let timeline = member.timeline().await?;
+        let nonce = timeline.as_ref().map_or(0, |timeline| timeline.nonce);
+        if nonce != self.chunk_store.timeline().nonce {
+            return Err(Error::OtherTimeline { nonce });
+        }
         let backup = self.newest_backup().await?;
         if self.builder.is_none() {
             self.chunk_store.admit().await?;
-            self.builder = Some(self.resume_from_store(backup, member.revision).await?);
+            let origin = self.announce(&member, timeline, backup).await?;
+            // Without a backup of its own, the timeline continues its parent's from its first revision.
+            let origin = origin.filter(|_| backup.is_none());
+            let start = backup.or(origin.as_ref().map(|origin| origin.first_revision));
+            self.builder = Some(self.resume_from_store(start, member.revision).await?);
+            origin.as_ref().and_then(gap_before).into_iter().for_each(|gap| self.monitor.on_gap(gap));
         }
         // A backup or another recorder may have stored later revisions meanwhile.
         member.update_revision().await?;
@@ -258,6 +296,7 @@ impl Recorder {
             return Err(error.into());
         }
         let revision = self.builder.as_mut().map_or(now, ChunkBuilder::resume);
+        self.builder.iter_mut().for_each(|builder| builder.mark_outage(now));
         if self.is_rolled_back {
             self.mark_rollback(revision).await?;
         }
@@ -266,6 +305,30 @@ impl Recorder {
         }
         tracing::info!(endpoint, revision, "watching");
         member.watch(revision).await
+    }
+
+    /// Stores the timeline's origin. etcd shows it only in a snapshot, so that is fetched if this cluster has nothing in
+    /// the store yet, and another one has a backup.
+    async fn announce(
+        &self,
+        member: &Member,
+        mut timeline: Option<Timeline>,
+        backup: Option<i64>,
+    ) -> Result<Option<Origin>, Error> {
+        let chunk_store = &self.chunk_store;
+        if let (None, None, Some(spool)) = (&timeline, backup, &self.settings.spool)
+            && chunk_store.backup_summary().await?.0 > 0
+            && chunk_store.log().await?.is_none()
+        {
+            let read = async { Ok(record::from_etcd_snapshot(&snapshot::open(&member.session, spool).await?)?) };
+            timeline = read.await.unwrap_or_else(|error: restore::Error| {
+                tracing::warn!(error = short_error_chain(&error), "can't read which timeline this cluster continues");
+                None
+            });
+        }
+        let announced =
+            Origin::announce(&chunk_store.store, &chunk_store.keys, chunk_store.timeline(), timeline.as_ref());
+        announced.await.map_err(Error::Origin)
     }
 
     /// Returns the highest revision in a backup. A recorder that has started goes on while the store is down.
@@ -322,7 +385,8 @@ impl Recorder {
         self.monitor.on_resumed(now, RecordedTo { revision, time });
         let start = resume::watch_start(revision, chunk.as_ref());
         let checks_last_change = start.link.is_some();
-        tracing::info!(revision, chunks = found.chunks, checks_last_change, "resuming the change log");
+        let timeline = self.chunk_store.timeline();
+        tracing::info!(%timeline, revision, chunks = found.chunks, checks_last_change, "resuming the change log");
         Ok(ChunkBuilder::new(self.settings.cluster_id, start, last_ms.unwrap_or(0)))
     }
 
@@ -422,6 +486,15 @@ impl Recorder {
         let stored = self.monitor.status().recorded_to.map_or(0, |recorded| recorded.revision);
         if self.uploads.is_empty() { Ok(()) } else { Err(Error::Unflushed { stored, source }) }
     }
+}
+
+/// Returns the last revisions of the parent, if they weren't recorded. A forced recovery commits the writes that were in
+/// progress, and compacts them at once.
+fn gap_before(origin: &Origin) -> Option<Gap> {
+    let fork = origin.parent.as_ref()?;
+    let after = origin.seen.get(&fork.timeline)?.revision;
+    let why = "the last writes before the recovery weren't recorded, so a restore needs a new backup".to_owned();
+    (after < fork.revision).then_some(Gap { after, resumed_at: origin.first_revision, why })
 }
 
 /// Until the time of a rollback, new changes, users and backups would belong to the abandoned history.

@@ -156,6 +156,11 @@ impl RecorderMonitor {
         self.resumed.notify_one();
     }
 
+    /// Forgets the progress, because the revisions of two timelines aren't comparable.
+    pub(super) fn on_other_timeline(&self) {
+        self.update(|status| (status.recorded_to, status.gap) = (None, None));
+    }
+
     /// Completes if [`Self::on_resumed`] has run since the last call.
     pub(super) async fn resumed(&self) {
         self.resumed.notified().await;

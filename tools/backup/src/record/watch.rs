@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
-    LeaseTimeToLiveRequest, ResponseHeader, WatchProgressRequest, WatchRequest, WatchResponse,
+    LeaseTimeToLiveRequest, ResponseHeader, StatusRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use quorate_proto::timeline::Timeline;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
@@ -14,6 +15,7 @@ use super::Error;
 use super::status::RecorderMonitor;
 use crate::changes::Lease;
 use crate::etcd::{self, ClusterAccess, Session};
+use crate::timeline::record;
 
 /// Timeout for unary RPCs and for opening the watch.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,6 +60,12 @@ impl Member {
         Ok(Self { session, cluster_id: header.cluster_id, revision: header.revision })
     }
 
+    /// Must follow the linearizable read, so that the member has applied the start of its timeline.
+    pub(super) async fn timeline(&self) -> Result<Option<Timeline>, Error> {
+        let status = with_timeout(self.session.connection().call_with_headers(StatusRequest {})).await?;
+        Ok(record::from_status(&status))
+    }
+
     pub(super) async fn update_revision(&mut self) -> Result<(), Error> {
         self.revision = current_header(&self.session).await?.revision;
         Ok(())
@@ -91,6 +99,12 @@ impl Watch {
                 }
             }
         }
+    }
+
+    pub(super) async fn current_revision(&self) -> Result<i64, Error> {
+        // A watch can outlive its auth token.
+        self.session.log_in().await?;
+        Ok(current_header(&self.session).await?.revision)
     }
 
     /// Requests a progress notification. Does nothing if the request channel is full.

@@ -54,8 +54,11 @@ impl Recording<'_> {
         };
         // Unlike the clocks of two hosts, auth revisions can be compared exactly.
         let is_newer = |name: &&AccessName| {
-            name.fingerprint != known.fingerprint
-                && (name.auth_revision > auth.revision || name.auth_revision == auth.revision && self.is_later(name))
+            // A restore can change root's password without a new auth revision.
+            *self.chunk_store.timeline() != self.backup.timeline_id()
+                || name.fingerprint != known.fingerprint
+                    && (name.auth_revision > auth.revision
+                        || name.auth_revision == auth.revision && self.is_later(name))
         };
         let mut buckets = Buckets::new();
         if let Some(name) = index.map(|index| &names[index]).filter(is_newer) {
@@ -83,6 +86,11 @@ impl Recording<'_> {
             }
         });
         Ok(Access { buckets, warning })
+    }
+
+    /// Returns whether a state up to the target is recorded.
+    pub async fn has_state(&self) -> Result<bool, ChunkStoreError> {
+        Ok(self.chunk_store.access_names().await?.iter().any(|name| self.includes(name)))
     }
 
     /// Fails if `--latest` needs a state that can't be read.
@@ -201,7 +209,7 @@ mod tests {
 
     use super::*;
     use crate::catalogue::{self, Scope};
-    use crate::changes::{Chunk, HistoryId, Survey, Watermark};
+    use crate::changes::{Chunk, Survey, Watermark};
     use crate::codec::Encoding;
     use crate::manifest::Compression;
     use crate::report::Reason;
@@ -229,7 +237,11 @@ mod tests {
             let (store, started) = (Arc::new(InMemory::new()), Timestamp::from_second(10).unwrap());
             let backup = transfer::tests::manifest("id", uploaded, &encoding);
             let backup = Manifest { cluster_id: "7".to_owned(), revision: 10, started, ..backup };
-            Self { chunk_store: ChunkStore::new(store.clone(), 7), store, backup }
+            Self {
+                chunk_store: ChunkStore::for_timeline(&backup.timeline_id(), store.clone(), Default::default()),
+                store,
+                backup,
+            }
         }
 
         async fn state(&self, auth_revision: u64, second: i64, previous: Option<AccessCheck>) {
@@ -239,7 +251,7 @@ mod tests {
         }
 
         async fn heartbeat(&self, second: i64, access: Option<AccessCheck>) {
-            let watermarks = vec![Watermark { revision: second, unix_ms: second * 1000 }];
+            let watermarks = vec![Watermark { revision: second, unix_ms: second * 1000, late_through: 0 }];
             let chunk = Chunk { cluster_id: 7, after: second, last: second, watermarks, access, ..Chunk::default() };
             let (name, bytes) = self.chunk_store.encode(&chunk).unwrap();
             self.chunk_store.write(&name, bytes).await.unwrap();
@@ -250,7 +262,7 @@ mod tests {
             let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
             rows.put("auth", b"authRevision", &2_u64.to_be_bytes()).unwrap();
             let snapshot = Reader::new(rows.finish().unwrap().0).unwrap();
-            let log = Survey::list(&*self.store, None).await.unwrap().logs.remove(&HistoryId::of(&self.backup));
+            let log = Survey::list(&*self.store, None).await.unwrap().logs.remove(&self.backup.timeline_id());
             let recording = Recording { chunk_store: &self.chunk_store, backup: &self.backup, log, target, is_latest };
             let Access { buckets, warning } = recording.access(&snapshot).await.map_err(|error| error.reason())?;
             let auth_revision = buckets.get("authUsers").map_or(2, |users| users.keys().next().unwrap()[0]);
@@ -311,7 +323,9 @@ mod tests {
         }
         let manifest = fixture.backup.clone().into_json().unwrap();
         fixture.store.put(&crate::layout::manifest("id").into(), manifest.into()).await.unwrap();
-        catalogue::prune(&*fixture.store, Scope::All, Retention::default(), Timestamp::now()).await.unwrap();
+        catalogue::prune(&fixture.store, &Default::default(), Scope::All, Retention::default(), Timestamp::now())
+            .await
+            .unwrap();
         let left = fixture.chunk_store.access_names().await.unwrap();
         assert_eq!(left.iter().map(|name| name.auth_revision).collect::<Vec<_>>(), [2, 3, 4]);
     }

@@ -4,15 +4,19 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use prost::Message;
 use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::RESTORING;
-use quorate_restore::database::{Buckets, Contents, RestoreStats, RowFilter};
+use quorate_proto::timeline::{Recovery, Timeline};
+use quorate_restore::database::{Buckets, Contents, RestoreStats, RowFilter, all_rows};
 use quorate_restore::{Cluster, Format, Staging, TargetDirs};
+use sha2::{Digest, Sha256};
 
 use super::auth::AuthOptions;
 use super::provenance::{self, DataSource, Provenance};
 use super::{Error, LastVersions, Replay, space};
 use crate::changes::RecoveryPoint;
+use crate::timeline::record;
 
 /// Flags for the new member and its data directory, named as in etcd.
 #[derive(Clone, Debug, clap::Args)]
@@ -29,7 +33,7 @@ pub struct NewMember {
     #[arg(long, value_name = "LIST")]
     pub initial_cluster: String,
 
-    /// Token from which the IDs of the new cluster and its members are derived
+    /// Token from which the IDs of the new members are derived
     #[arg(long, value_name = "TOKEN")]
     pub initial_cluster_token: String,
 
@@ -106,11 +110,6 @@ impl NewMember {
         }
     }
 
-    /// Validates the flags, and returns whether the new cluster has other members.
-    pub fn has_peers(&self) -> Result<bool, Error> {
-        Ok(self.cluster()?.members.len() > 1)
-    }
-
     fn cluster(&self) -> Result<Cluster, Error> {
         let Self { name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, .. } = self;
         Ok(Cluster::from_flags(initial_cluster, initial_cluster_token, initial_advertise_peer_urls, name)?)
@@ -149,8 +148,20 @@ impl LockedDataDir {
         &self.data_dir
     }
 
-    pub fn has_peers(&self) -> bool {
-        self.cluster.members.len() > 1
+    /// Records the new timeline, and gives the cluster an ID of its own. Must follow the choice of `replaced`.
+    ///
+    /// The ID depends on all that is restored, of which `source` names the snapshot. So members that have got different
+    /// data refuse to form a cluster, and a reused token doesn't mix two timelines.
+    pub fn begin_timeline(&mut self, snapshot: &Reader, source: &str, mut recovery: Recovery) -> Result<(), Error> {
+        let mut hasher = Sha256::new().chain_update(self.cluster.id.to_be_bytes()).chain_update(source);
+        hasher.update(recovery.encode_length_delimited_to_vec());
+        self.replaced.values().flatten().for_each(|(key, value)| hasher.update([&key[..], value].concat()));
+        self.cluster.id = u64::from_be_bytes(hasher.finalize().first_chunk().copied().unwrap_or_default());
+        recovery.cluster_id = self.cluster.id;
+        let mut rows = self.replaced.remove(record::BUCKET).map_or_else(|| all_rows(snapshot, record::BUCKET), Ok)?;
+        rows.insert(Timeline::KEY.to_vec(), Timeline { nonce: 0, recovery: Some(recovery) }.encode_to_vec());
+        self.replaced.insert(record::BUCKET, rows);
+        Ok(())
     }
 
     /// Checks that the volume has enough free space. Must be called before anything is downloaded.
@@ -158,25 +169,24 @@ impl LockedDataDir {
         space::check(&self.data_dir, space::required_bytes(database_bytes, changes_bytes))
     }
 
-    /// Writes the data directory on a blocking thread.
+    /// Writes the data directory on a blocking thread. For `compact_at`, see [`Contents`].
     pub async fn restore(
         mut self,
         snapshot: Reader,
-        bump_revision: Option<u64>,
+        compact_at: Option<i64>,
         remaining_ttl_s: Option<i64>,
         replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
         self.provenance.has_authentication = self.auth.apply(&snapshot, &mut self.replaced, self.cluster.id)?;
         tracing::info!(path = %self.data_dir.display(), "writing the data directory");
-        let outcome =
-            tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
+        let outcome = tokio::task::spawn_blocking(move || self.write(&snapshot, compact_at, remaining_ttl_s, replay));
         outcome.await.unwrap_or(Err(Error::TaskFailed))
     }
 
     fn write(
         &self,
         snapshot: &Reader,
-        bump_revision: Option<u64>,
+        compact_at: Option<i64>,
         remaining_ttl_s: Option<i64>,
         mut replay: Option<Replay>,
     ) -> Result<RestoreOutcome, Error> {
@@ -192,11 +202,18 @@ impl LockedDataDir {
         let filter = self.last_versions.as_ref().map(|versions| |row, value: &[u8]| versions.supersede(row, value));
         let is_superseded = filter.as_ref().map(|filter| filter as RowFilter<'_>);
         let replaced = self.replaced.clone();
-        let contents =
-            Contents { last_revision: None, changes, bump_revision, is_superseded, remaining_ttl_s, replaced };
+        let contents = Contents {
+            last_revision: None,
+            changes,
+            bump_revision: None,
+            compact_at,
+            is_superseded,
+            remaining_ttl_s,
+            replaced,
+        };
         let written = staging.write_data(snapshot, &self.cluster, contents, &mut |_| {})?;
         let keys_with_assumed_ttl = replay.as_ref().map_or(Ok(0), |replay| replay.keys_with_assumed_ttl(snapshot))?;
-        let reached = replay.map(Replay::finish).transpose().map_err(Error::ChangesMissing)?;
+        let reached = replay.map(Replay::finish).transpose()?;
         // The last versions must be those of the same changes.
         let planned = self.last_versions.as_ref().map(|versions| versions.reached);
         if let Some(reached) = reached.filter(|reached| planned.is_some_and(|planned| planned != reached.revision)) {
@@ -265,7 +282,7 @@ mod tests {
             after,
             last,
             link: Some(crate::changes::RowDigest::new(link.0.into(), &link.1)),
-            watermarks: vec![Watermark { revision: last, unix_ms: last * 1000 }],
+            watermarks: vec![Watermark { revision: last, unix_ms: last * 1000, late_through: 0 }],
             rows: (after + 1..=last)
                 .map(row)
                 .map(|(key, value)| Row { key: key.into(), value: value.into() })
@@ -387,7 +404,7 @@ mod tests {
         assert!(matches!(new_member.prepare(&SOURCE), Err(Error::Restore(quorate_restore::Error::Locked(_)))));
         let huge = prepared.check_space(u64::MAX / 4, 0).unwrap_err();
         assert_eq!(huge.reason(), crate::report::Reason::NoSpace);
-        prepared.restore(snapshot(4), Some(100), None, None).await.unwrap();
+        prepared.restore(snapshot(4), Some(104), None, None).await.unwrap();
         assert_eq!(rows(&new_member).last().unwrap().0, Revision::new(104, 0).to_bytes());
         assert_eq!(names(&new_member.data_dir), ["member"]);
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use quorate_backup_report::shortage;
 
-use crate::changes::{ChunkStoreError, RecoveryPoint};
+use crate::changes::{ChunkStoreError, Outage, RecoveryPoint};
 use crate::report::{Failure, Reason};
 use crate::store::{self, ClientError};
 use crate::{etcd, transfer};
@@ -30,16 +30,6 @@ pub enum Error {
         .0.display()
     )]
     StoreLost(PathBuf),
-    #[error(
-        "--at now would restore different data on each member: run `quorate-backup verify --at now`, and pass the \
-         revision that it reports to all members with --at-revision"
-    )]
-    AmbiguousNow,
-    #[error(
-        "--latest could restore different data on each member: run `quorate-backup verify --latest`, and pass the \
-         backup and the revision that it reports to all members with --id and --at-revision"
-    )]
-    AmbiguousLatest,
     #[error("the snapshot can't be read")]
     Snapshot(#[from] quorate_format::bbolt::Error),
     #[error(transparent)]
@@ -50,6 +40,12 @@ pub enum Error {
     Change(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("{}", missing_message(.0))]
     ChangesMissing(RecoveryPoint),
+    #[error(
+        "the recorder was down at that time, so the state then is unknown: it is between revision {} and revision {}, \
+         which the recorder saw at {:.3}. Choose one with --at-revision (on Kubernetes: select.revision)",
+        .0.before.revision, .0.after.revision, .0.after.time().unwrap_or_default()
+    )]
+    Outage(Outage),
     #[error(transparent)]
     Connect(#[from] etcd::Error),
     #[error("the member returned an error: {}", etcd::explain(.0))]
@@ -105,12 +101,13 @@ impl Error {
             }
             Self::Connect(error) => error.reason(),
             Self::MemberExists(_) | Self::StoreLost(_) => Reason::MemberExists,
-            Self::AmbiguousNow | Self::AmbiguousLatest => Reason::InvalidArguments,
             Self::NoSpace { .. } => Reason::NoSpace,
             Self::Authentication | Self::RootPassword(_) => Reason::InvalidArguments,
             Self::Transfer(error) => error.reason(),
             Self::File { source, .. } => store::reason(&source.0),
-            Self::ChangesMissing(_) | Self::Restore(quorate_restore::Error::Compacted { .. }) => Reason::ChangesMissing,
+            Self::ChangesMissing(_) | Self::Outage(_) | Self::Restore(quorate_restore::Error::Compacted { .. }) => {
+                Reason::ChangesMissing
+            }
             Self::Snapshot(_) | Self::Account(_) | Self::Checksum => Reason::BackupDamaged,
             Self::ChunkStore(error) => error.reason(),
             Self::Change(error) | Self::Restore(quorate_restore::Error::Changes(error)) => {

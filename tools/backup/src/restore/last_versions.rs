@@ -21,7 +21,7 @@ pub struct LastVersions {
     /// The backup's revision. Later rows are changes.
     base: i64,
     /// The revision at which the changes end.
-    pub(super) reached: i64,
+    pub reached: i64,
     /// Leaves out the keys that the changes both create and delete, so it doesn't grow with their number.
     keys: HashMap<Box<[u8]>, ChangedKey>,
 }
@@ -44,7 +44,7 @@ impl LastVersions {
                     versions.add(row, &KeyValue::decode(value).map_err(|error| Error::Change(error.into()))?, bytes);
                 }
             }
-            Ok(Self { reached: replay.finish().map_err(Error::ChangesMissing)?.revision, ..versions })
+            Ok(Self { reached: replay.finish()?.revision, ..versions })
         });
         read.await.unwrap_or(Err(Error::TaskFailed))
     }

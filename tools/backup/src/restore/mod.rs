@@ -2,7 +2,7 @@
 //!
 //! - [`choose`] selects the backup, and [`Replay`] streams the changes after it.
 //! - [`LastVersions`] selects those that outlast the compaction after a revision bump.
-//! - [`StateSelector`] adds `--latest`, for which [`succession`] picks the cluster.
+//! - [`StateSelector`] adds the [`segments`] of changes, which may span several timelines.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
 //! - [`provenance`] recognizes a directory that the same command has written.
 //! - [`access`] chooses the recorded users, roles and policy.
@@ -14,19 +14,21 @@ mod auth;
 mod data_dir;
 mod error;
 mod last_versions;
-mod latest;
+
 mod provenance;
 mod replay;
+mod segments;
 mod select;
 pub mod snapshot;
 pub mod space;
-mod succession;
+mod state;
 
 pub use auth::AuthState;
 pub use data_dir::{LockedDataDir, NewMember, RestoreOutcome};
 pub use error::Error;
 pub use last_versions::LastVersions;
-pub use latest::{SelectedState, StateSelector};
 pub use provenance::DataSource;
-pub use replay::{LOST_LEASE_TTL_S, Replay, ReplayBase, await_recorder, verify_replay};
-pub use select::{BackupSelector, SelectedBackup, TargetTime, choose};
+pub use replay::{LOST_LEASE_TTL_S, Replay, ReplayBase, await_recorder};
+pub use segments::Segment;
+pub use select::{BackupSelector, SelectedBackup, TargetTime, choose, find};
+pub use state::{SelectedState, StateSelector};

@@ -12,6 +12,7 @@ use quorate_restore::Cluster;
 use serde::{Deserialize, Serialize};
 
 use super::auth::AuthOptions;
+use crate::timeline::TimelineId;
 
 /// File in `member/` with a [`Provenance`] as JSON. Servers ignore it, so it outlasts imports and member replacements.
 const FILE: &str = "restored-from";
@@ -26,6 +27,8 @@ pub enum DataSource {
         snapshot: Option<String>,
         id: Option<String>,
         cluster_id: Option<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timeline: Option<TimelineId>,
         at: Option<String>,
         at_revision: Option<i64>,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -82,6 +82,8 @@ pub struct Replay {
     ready: VecDeque<Change>,
     has_ended: bool,
     lost: LostLeases,
+    /// The replay of the timeline that continues at this one's target.
+    successor: Option<Box<Replay>>,
 }
 
 /// The leases whose TTLs weren't recorded, and the keys that are attached to them at this point of the replay.
@@ -147,7 +149,13 @@ impl Replay {
             ready: VecDeque::new(),
             has_ended: false,
             lost: LostLeases::default(),
+            successor: None,
         }
+    }
+
+    /// Continues with `successor` once the target is reached.
+    pub fn followed_by(self, successor: Self) -> Self {
+        Self { successor: Some(Box::new(successor)), ..self }
     }
 
     /// Lists the chunks that are needed, and starts their replay.
@@ -173,25 +181,23 @@ impl Replay {
         Ok(count)
     }
 
-    /// Returns the point reached, as an error if it falls short of the target. Must be called after the last change.
-    pub fn finish(self) -> Result<RecoveryPoint, RecoveryPoint> {
-        let reached = self.chain.reached();
-        if self.chain.is_complete() { Ok(reached) } else { Err(reached) }
+    /// Returns the point reached, unless that isn't the target. Must be called after the last change.
+    pub fn finish(self) -> Result<RecoveryPoint, Error> {
+        match self.chain.outage() {
+            Some(outage) => Err(Error::Outage(outage)),
+            None if self.chain.is_complete() => Ok(self.chain.reached()),
+            None => Err(Error::ChangesMissing(self.chain.reached())),
+        }
     }
-}
 
-/// Dry-runs the replay from a backup to `target`, to verify that the change log has no gap.
-pub async fn verify_replay(
-    chunk_store: ChunkStore,
-    base: &ReplayBase,
-    target: RecoveryTarget,
-) -> Result<RecoveryPoint, Error> {
-    let mut replay = Replay::open(chunk_store, base, target).await?;
-    let read = tokio::task::spawn_blocking(move || {
-        while replay.next().map_err(Error::Change)?.is_some() {}
-        replay.finish().map_err(Error::ChangesMissing)
-    });
-    read.await.unwrap_or(Err(Error::TaskFailed))
+    /// Reads all changes and discards them, to find the point that they reach.
+    pub async fn dry_run(mut self) -> Result<RecoveryPoint, Error> {
+        let read = tokio::task::spawn_blocking(move || {
+            while self.next().map_err(Error::Change)?.is_some() {}
+            self.finish()
+        });
+        read.await.unwrap_or(Err(Error::TaskFailed))
+    }
 }
 
 /// If `target` is a very recent time, waits until a running recorder has flushed the changes up to it. `revision` is
@@ -201,11 +207,10 @@ pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, target:
     let age_ms = |unix_ms: i64| Timestamp::now().as_millisecond().saturating_sub(unix_ms);
     let mut is_logged = false;
     while (0..RECORDER_TIMEOUT_MS).contains(&age_ms(target_ms)) {
-        let Err(Error::ChangesMissing(reached)) =
-            verify_replay(chunk_store.clone(), &ReplayBase::from_revision(revision), target).await
-        else {
+        let Ok(replay) = Replay::open(chunk_store.clone(), &ReplayBase::from_revision(revision), target).await else {
             return;
         };
+        let Err(Error::ChangesMissing(reached)) = replay.dry_run().await else { return };
         if reached.unix_ms.is_none_or(|unix_ms| age_ms(unix_ms) > RECORDER_TIMEOUT_MS) {
             return;
         }
@@ -220,7 +225,12 @@ pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, target:
 /// `next` blocks, so it must not be called on an async worker thread.
 impl Changes for Replay {
     fn next(&mut self) -> Result<Option<Change>, Box<dyn StdError + Send + Sync>> {
-        while self.ready.is_empty() && !self.has_ended && !self.chain.is_complete() {
+        while self.ready.is_empty() && !self.has_ended {
+            if self.chain.is_complete() {
+                let Some(successor) = self.successor.take() else { break };
+                *self = Self { lost: std::mem::take(&mut self.lost), ..*successor };
+                continue;
+            }
             let Some(fetched) = self.chunks.blocking_recv() else {
                 self.has_ended = true;
                 break;

@@ -2,15 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use object_store::ObjectStore;
 
-use crate::catalogue::{self, Entry};
-use crate::changes::{HistoryId, RecoveryTarget, Rollback};
+use crate::catalogue::{self, Entry, Listing};
+use crate::changes::{RecoveryTarget, Rollback};
+use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
-use crate::progress::format_size;
 use crate::report::{Failure, MESSAGE_CHARS_MAX, Reason};
+use crate::timeline::tree::{self, Ancestry, Timeline};
+use crate::timeline::{Overview, TimelineId};
+
+/// The operator shows these messages too, so they also name its fields.
+const CHOOSE: &str =
+    "choose with --timeline (on Kubernetes: bootstrap.auto.clusterId, or select.id with select.latest)";
 
 /// Flags that select a backup and, optionally, a point-in-time recovery target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
@@ -22,6 +29,10 @@ pub struct BackupSelector {
     /// Use only backups of this cluster (ID in hexadecimal)
     #[arg(long, value_name = "HEX", value_parser = crate::etcd::normalize_id)]
     pub cluster_id: Option<String>,
+
+    /// Use this timeline, if the store has several that no recovery has replaced
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["id", "cluster_id"])]
+    pub timeline: Option<TimelineId>,
 
     /// Point-in-time recovery: use the recorded state at this time, such as 2026-11-28T05:00:00Z or `now`
     #[arg(long, value_name = "TIME")]
@@ -57,11 +68,20 @@ impl BackupSelector {
     }
 
     fn matches(&self, manifest: &Manifest) -> bool {
-        let Self { id, cluster_id, at, at_revision } = self;
+        let Self { id, cluster_id, timeline, at, at_revision } = self;
         id.as_ref().is_none_or(|id| *id == manifest.id)
             && cluster_id.as_ref().is_none_or(|cluster_id| *cluster_id == manifest.cluster_id)
+            && timeline.as_ref().is_none_or(|timeline| *timeline == manifest.timeline_id())
             && at.is_none_or(|at| manifest.taken <= at.time)
             && at_revision.is_none_or(|revision| manifest.revision <= revision)
+    }
+
+    /// Returns whether the flags allow `timeline`, and it had begun by the target.
+    fn allows(&self, timeline: &Timeline) -> bool {
+        self.cluster_id.as_ref().is_none_or(|id| *id == format!("{:x}", timeline.id.cluster_id))
+            && self.timeline.as_ref().is_none_or(|id| *id == timeline.id)
+            && self.at.is_none_or(|at| timeline.first_time <= at.time)
+            && self.at_revision.is_none_or(|revision| timeline.lowest_revision <= revision)
     }
 }
 
@@ -72,10 +92,14 @@ pub struct SelectedBackup {
     pub warning: Option<String>,
 }
 
-/// Returns the newest backup that matches `choice`. Fails if backups of several clusters or branches match.
-pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<SelectedBackup, Failure> {
+/// Returns the newest backup that matches `choice`. If those of several timelines do, [`find`] decides.
+pub async fn choose(
+    store: &Arc<dyn ObjectStore>,
+    keys: &DecryptionKeys,
+    choice: &BackupSelector,
+) -> Result<SelectedBackup, Failure> {
     if let Some(id) = &choice.id {
-        let manifest = catalogue::read(store, id).await?;
+        let manifest = catalogue::read(&**store, id).await?;
         if choice.matches(&manifest) {
             return Ok(SelectedBackup { manifest, warning: None });
         }
@@ -86,12 +110,75 @@ pub async fn choose(store: &dyn ObjectStore, choice: &BackupSelector) -> Result<
         );
         return Err(Failure { error: Reason::BackupMissing, message });
     }
-    let listed = catalogue::list(store, choice.cluster_id.as_deref()).await?;
-    let id = match candidates(choice, &listed.entries, Timestamp::now()).as_slice() {
-        [] => return Err(missing_error(choice, listed.entries.last())),
-        [only] => &only.manifest.id,
-        several => return Err(ambiguous_error(several)),
+    let listed = catalogue::list(&**store, choice.cluster_id.as_deref()).await?;
+    match candidates(choice, &listed.entries, Timestamp::now()).as_slice() {
+        [] => Err(missing_error(choice, listed.entries.last())),
+        [only] => read(&**store, choice, &listed, &only.manifest.id).await,
+        _ => {
+            let overview = Overview::read(store, keys).await?;
+            read(&**store, choice, &listed, &find(&overview, choice, false)?.backup.id).await
+        }
+    }
+}
+
+/// Returns the only live timeline that `choice` allows, as the backup and the timelines that lead to it. With
+/// `follows_successors`, it also allows those that have replaced them.
+pub fn find<'a>(
+    overview: &'a Overview,
+    choice: &BackupSelector,
+    follows_successors: bool,
+) -> Result<Ancestry<'a>, Failure> {
+    let Overview { backups, origins, timelines, .. } = overview;
+    let manifests: Vec<_> = backups.entries.iter().map(|entry| &entry.manifest).collect();
+    let path_to = |timeline: &'a Timeline| {
+        let own = BackupSelector { timeline: Some(timeline.id.clone()), cluster_id: None, ..choice.clone() };
+        match candidates(&own, &backups.entries, Timestamp::now()).first() {
+            Some(entry) => Some(Ancestry { backup: &entry.manifest, descendants: Vec::new() }),
+            None => tree::ancestry(&timeline.id, origins, &manifests),
+        }
     };
+    let mut allowed: Vec<_> = timelines.iter().filter(|timeline| choice.allows(timeline)).collect();
+    if follows_successors {
+        let restorable: Vec<_> = timelines.iter().filter(|timeline| path_to(timeline).is_some()).collect();
+        allowed = tree::with_successors(allowed, &restorable);
+    }
+    let oldest = || {
+        let any_target = BackupSelector { at: None, at_revision: None, ..choice.clone() };
+        backups.entries.iter().rfind(|entry| any_target.matches(&entry.manifest))
+    };
+    match tree::live_ends(&allowed)[..] {
+        [] => Err(missing_error(choice, oldest())),
+        [only] => path_to(only).ok_or_else(|| match only.end.backup {
+            None if !manifests.is_empty() => without_backup_error(only),
+            _ => missing_error(choice, oldest()),
+        }),
+        ref several => Err(ambiguous_error(several, &manifests)),
+    }
+}
+
+/// Like [`find`], for a backup that the user has named. Follows the recoveries that continue it, unless its own timeline
+/// is live.
+pub(super) fn continue_backup<'a>(
+    overview: &'a Overview,
+    choice: &BackupSelector,
+    backup: &'a Manifest,
+) -> Result<Ancestry<'a>, Failure> {
+    let path_to = |timeline: &'a Timeline| tree::ancestry(&timeline.id, &overview.origins, &[backup]);
+    let own = overview.timelines.iter().filter(|timeline| timeline.id == backup.timeline_id());
+    let later = overview.timelines.iter().filter(|timeline| choice.allows(timeline) && path_to(timeline).is_some());
+    match &tree::live_ends(&tree::with_successors(own.collect(), &Vec::from_iter(later)))[..] {
+        several @ [_, _, ..] => Err(ambiguous_error(several, &[backup])),
+        live => Ok(live.first().and_then(|only| path_to(only)).unwrap_or(Ancestry { backup, descendants: Vec::new() })),
+    }
+}
+
+/// Reads the whole manifest of a backup that was chosen from `listed`.
+pub(super) async fn read(
+    store: &dyn ObjectStore,
+    choice: &BackupSelector,
+    listed: &Listing,
+    id: &str,
+) -> Result<SelectedBackup, Failure> {
     let warning = (listed.unreadable > 0).then(|| {
         format!("the store has unreadable backups ({}), which may be newer; the log names them", listed.unreadable)
     });
@@ -111,7 +198,7 @@ async fn check_not_abandoned(
     revision: i64,
 ) -> Result<Option<String>, Failure> {
     // The credentials may permit no listing of the changes, and the replay reports that if it needs them.
-    let mut rollbacks = Rollback::list(store, &HistoryId::of(backup).prefix()).await.unwrap_or_default();
+    let mut rollbacks = Rollback::list(store, &backup.timeline_id().prefix()).await.unwrap_or_default();
     rollbacks.retain(|rollback| backup.started < rollback.time);
     let Some(rollback) = rollbacks.iter().min_by_key(|rollback| rollback.revision) else { return Ok(None) };
     let (id, time) = (&backup.id, rollback.time);
@@ -123,21 +210,21 @@ async fn check_not_abandoned(
     Err(Failure { error: Reason::ChangesMissing, message })
 }
 
-/// Returns the newest matching backup of each cluster and branch.
+/// Returns the newest matching backup of each timeline.
 ///
 /// Newest means by time, not by revision, because a restored cluster can keep its ID and continue from an earlier
 /// revision. The exception is a backup dated after `now`, which indicates clock skew. It is ignored if a correctly
 /// dated backup of the same cluster has a higher revision.
-pub(super) fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
+fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
     let allowed = || newest_first.iter().filter(|entry| choice.matches(&entry.manifest));
     let is_outdated = |manifest: &Manifest| {
         let is_later = |other: &Manifest| {
-            other.history() == manifest.history() && other.taken <= now && other.revision > manifest.revision
+            other.timeline_id() == manifest.timeline_id() && other.taken <= now && other.revision > manifest.revision
         };
         manifest.taken > now && allowed().any(|other| is_later(&other.manifest))
     };
     let mut seen = BTreeSet::new();
-    allowed().filter(|entry| !is_outdated(&entry.manifest) && seen.insert(entry.manifest.history())).collect()
+    allowed().filter(|entry| !is_outdated(&entry.manifest) && seen.insert(entry.manifest.timeline_id())).collect()
 }
 
 pub(super) fn missing_error(choice: &BackupSelector, oldest: Option<&Entry>) -> Failure {
@@ -149,35 +236,37 @@ pub(super) fn missing_error(choice: &BackupSelector, oldest: Option<&Entry>) -> 
         (None, Some(id)) => {
             format!("this store has no backup of cluster {id}; `quorate-backup list` shows those of other clusters")
         }
+        (None, None) if choice.timeline.is_some() => {
+            "this store has no backup of that timeline; `quorate-backup list` shows the others".to_owned()
+        }
         (None, None) => "this store has no backup".to_owned(),
     };
     Failure { error: Reason::BackupMissing, message }
 }
 
-/// Builds the error for an ambiguous selection, listing as many candidates as fit. The operator shows this message too,
-/// so it also names the CRD field.
-fn ambiguous_error(candidates: &[&Entry]) -> Failure {
+fn without_backup_error(Timeline { id, last_time, end, .. }: &Timeline) -> Failure {
     let message = format!(
-        "choose a backup with --id (on Kubernetes: select.id), because this store has backups of {} clusters; the \
-         newest of each",
-        candidates.len()
+        "the newest data is of timeline {id}, up to revision {} at {last_time:.0}, but the store has no backup that it \
+         continues; to restore an earlier one, {CHOOSE}",
+        end.revision
     );
-    let line = |Entry { manifest, .. }: &&Entry| {
-        let Manifest { id, cluster_id, taken, revision, database_bytes, .. } = manifest;
-        let branch = manifest.branch.as_ref().map(|branch| format!(", branch {branch}")).unwrap_or_default();
-        format!(
-            "{id} (cluster {cluster_id}{branch}, {taken:.0}, revision {revision}, {})",
-            format_size(*database_bytes)
-        )
-    };
-    ambiguous(message, candidates.iter().map(line))
+    Failure { error: Reason::ChangesMissing, message }
 }
 
-/// Appends as many candidates to the message as fit.
-pub(super) fn ambiguous(mut message: String, candidates: impl Iterator<Item = String>) -> Failure {
+/// Lists as many of the live timelines as fit. `backups` must be sorted, newest first.
+fn ambiguous_error(live: &[&Timeline], backups: &[&Manifest]) -> Failure {
     const MORE: &str = "; `quorate-backup list` shows more";
-    for (number, candidate) in candidates.enumerate() {
-        let line = format!("{} {candidate}", if number == 0 { ':' } else { ';' });
+    let mut message = format!(
+        "this store has {} timelines that no recovery has replaced, as after a clone or a start on an empty disk, so \
+         {CHOOSE}",
+        live.len()
+    );
+    for (number, Timeline { id, last_time, end, .. }) in live.iter().enumerate() {
+        let backup = backups.iter().find(|backup| backup.timeline_id() == *id);
+        let backup =
+            backup.map_or("no backup".to_owned(), |one| format!("backup {} with {} key versions", one.id, one.keys));
+        let separator = if number == 0 { ':' } else { ';' };
+        let line = format!("{separator} --timeline {id} (until {last_time:.0}, revision {}, {backup})", end.revision);
         if message.len() + line.len() + MORE.len() > MESSAGE_CHARS_MAX {
             message += MORE;
             break;
@@ -246,9 +335,13 @@ mod tests {
 
     #[test]
     fn ambiguous_backup_error_fits_message_limit() {
-        let entries: Vec<Entry> = (0..100).map(|number| entry(number, 7, &format!("{number:x}"))).collect();
-        let message = ambiguous_error(&entries.iter().collect::<Vec<_>>()).message;
-        assert!(message.contains(": 0 (cluster 0, 1970-01-01T00:00:00Z, revision 7, 4 KiB); 1 ("), "{message}");
+        let backup = entry(5, 7, "0").manifest;
+        let timeline = |number: u64| Timeline::at(format!("{number:x}").parse().unwrap(), backup.taken, 7);
+        let all: Vec<_> = (0..100).map(timeline).collect();
+        let message = ambiguous_error(&Vec::from_iter(&all), &[&backup]).message;
+        let first =
+            ": --timeline 0 (until 1970-01-01T00:00:05Z, revision 7, backup 5 with 6 key versions); --timeline 1 (";
+        assert!(message.contains(first), "{message}");
         assert!(message.len() <= MESSAGE_CHARS_MAX && message.ends_with("shows more"), "{message}");
     }
 }

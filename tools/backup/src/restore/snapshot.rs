@@ -31,16 +31,19 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
     pub cluster_id: u64,
+    pub nonce: u64,
     pub member_id: u64,
     pub database_bytes: u64,
 }
 
 pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
-    let response = tokio::time::timeout(RPC_TIMEOUT, member.call(StatusRequest {})).await;
-    let status = response.map_err(|_| Error::Incomplete)?.map_err(Error::Rpc)?;
+    let response = tokio::time::timeout(RPC_TIMEOUT, member.connection().call_with_headers(StatusRequest {})).await;
+    let response = response.map_err(|_| Error::Incomplete)?.map_err(Error::Rpc)?;
+    let nonce = crate::timeline::record::from_status(&response).map_or(0, |timeline| timeline.nonce);
+    let status = response.into_inner();
     let header = status.header.unwrap_or_default();
     let database_bytes = status.db_size.max(0).cast_unsigned();
-    Ok(MemberInfo { cluster_id: header.cluster_id, member_id: header.member_id, database_bytes })
+    Ok(MemberInfo { cluster_id: header.cluster_id, nonce, member_id: header.member_id, database_bytes })
 }
 
 /// Creates a file without a name in `dir`, so that not even a killed process leaves its contents behind.

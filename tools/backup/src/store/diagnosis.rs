@@ -75,6 +75,7 @@ const RULES: &[Rule] = &[
         "correct the endpoint, or give the CA of its certificate with --store-ca-file",
     ),
     rule(&["builder error", "relative URL"], Reason::StoreMisconfigured, "use an endpoint such as https://HOST:PORT"),
+    rule(&[super::listing::REPEATS_OBJECTS], Reason::StoreMisconfigured, "use a service that supports ListObjectsV2"),
     rule(&["Got invalid list response"], Reason::StoreMisconfigured, "correct the endpoint: it isn't an object store"),
 ];
 
@@ -83,6 +84,8 @@ const METADATA_PATHS: &[&str] =
     &["/latest/api/token", "/latest/meta-data/iam/", "/computeMetadata/v1/", "/metadata/identity/oauth2/"];
 /// How glibc and musl report a name that doesn't exist. They have other messages for a DNS outage.
 const UNKNOWN_HOST: &[&str] = &["Name or service not known", "Name does not resolve", "No address associated with"];
+/// The codes with which S3 (403) and Azure (409) refuse one object in an archive tier. The others stay readable.
+const ARCHIVED_CODES: &[&str] = &["InvalidObjectState", "BlobArchived"];
 /// Codes of the status 400 that mean a slow or faulty connection.
 const TRANSIENT_CODES: &[&str] = &["RequestTimeout", "IncompleteBody", "BadDigest", "SHA256Mismatch", "Throttling"];
 
@@ -97,6 +100,9 @@ pub(super) fn diagnose(error: &Error) -> (Reason, Option<&'static str>) {
     let contains_any = |markers: &[&str]| markers.iter().any(|marker| message.contains(marker));
     let found = RULES.iter().find(|rule| contains_any(rule.markers));
     match (error, found) {
+        _ if contains_any(ARCHIVED_CODES) => {
+            return (Reason::BackupDamaged, Some("the object is archived: have the store restore it first"));
+        }
         (Error::AlreadyExists { .. }, _) => return (Reason::BackupExists, None),
         (Error::PermissionDenied { .. } | Error::Unauthenticated { .. }, _) => {
             return (Reason::StoreDenied, found.and_then(|rule| rule.advice));

@@ -2,6 +2,7 @@
 
 mod cause;
 mod diagnosis;
+mod listing;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -25,6 +26,7 @@ use crate::report::Reason;
 
 pub use cause::ClientError;
 pub use diagnosis::reason;
+pub use listing::list;
 
 /// Timeout for a single attempt of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -350,7 +352,13 @@ async fn ok_if_identical(
     path: &Path,
     bytes: &Bytes,
 ) -> object_store::Result<()> {
-    let found = store.get(path).await?;
+    let found = store.get(path).await.map_err(|error| match error {
+        // The client also takes S3's 409 ConditionalRequestConflict for an existing object. That write can be repeated.
+        object_store::Error::NotFound { .. } => {
+            object_store::Error::Generic { store: "S3", source: "the write conflicted with another request".into() }
+        }
+        error => error,
+    })?;
     let is_same = found.meta.size == bytes.len() as u64 && found.bytes().await? == *bytes;
     if is_same { Ok(()) } else { Err(error) }
 }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use object_store::ObjectStore;
 use quorate_format::bbolt::Reader;
+use quorate_proto::timeline::Timeline;
 use rand::distr::{Alphanumeric, SampleString};
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +22,7 @@ use crate::etcd::ClusterAccess;
 use crate::manifest::{self, Manifest};
 use crate::report::Reason;
 use crate::restore::AuthState;
+use crate::timeline::TimelineId;
 use crate::{catalogue, encryption, layout, store, transfer};
 
 pub use error::Error;
@@ -59,6 +61,7 @@ impl BackupSpec<'_> {
 #[derive(Clone, Copy)]
 struct LiveCluster {
     id: u64,
+    nonce: u64,
     revision: i64,
 }
 
@@ -69,6 +72,8 @@ pub struct CompletedBackup {
     /// Whether another process had already completed a backup with this ID.
     pub existed: bool,
     pub warning: Option<String>,
+    /// What a new backup's snapshot says about its timeline.
+    pub timeline: Option<Timeline>,
 }
 
 /// Takes a backup. On failure or cancellation, deletes the uploaded parts, unless the manifest may have been written.
@@ -157,9 +162,10 @@ fn accept_existing(
     let is_same_cluster = cluster_id.is_none_or(|id| format!("{id:x}") == manifest.cluster_id)
         && manifest.branch.as_deref() == spec.branch;
     let has_same_flags = manifest.series.as_deref() == spec.series && manifest.encryption == spec.encoding.encryption();
-    let is_recent = live.is_some_and(|live| live.revision == manifest.revision);
+    let is_recent =
+        live.is_some_and(|live| (live.nonce, live.revision) == (manifest.timeline_id().nonce, manifest.revision));
     match is_same_cluster && (spec.is_idempotent || is_recent && has_same_flags) {
-        true => Ok(CompletedBackup { manifest, existed: true, warning: None }),
+        true => Ok(CompletedBackup { manifest, existed: true, warning: None, timeline: None }),
         false => Err(already_exists(manifest)),
     }
 }
@@ -178,8 +184,10 @@ async fn run_attempt(
     let snapshot = source::fetch(spec).await?;
     encryption::admit(store, spec.encoding.encryption(), spec.allows_plaintext).await?;
     let uploaded = transfer::upload(store, spec.id, attempt, snapshot.file, &spec.encoding).await?;
+    let nonce = snapshot.timeline.as_ref().map_or(0, |timeline| timeline.nonce);
+    let timeline = TimelineId { cluster_id: snapshot.cluster_id, nonce, branch: spec.branch.map(str::to_owned) };
     let mut manifest = Manifest {
-        format: manifest::format(spec.branch),
+        format: manifest::format(&timeline),
         id: spec.id.to_owned(),
         cluster_id: format!("{:x}", snapshot.cluster_id),
         member_id: format!("{:x}", snapshot.member_id),
@@ -197,7 +205,8 @@ async fn run_attempt(
         compression: spec.encoding.compression,
         encryption: spec.encoding.encryption(),
         series: spec.series.map(str::to_owned),
-        branch: spec.branch.map(str::to_owned),
+        branch: timeline.branch,
+        nonce: (nonce != 0).then(|| format!("{nonce:x}")),
         parts: uploaded.parts,
     };
     // Read the upload back to verify it.
@@ -213,10 +222,14 @@ async fn run_attempt(
     let warning =
         warnings.into_iter().flatten().map(str::to_owned).reduce(|first, second| format!("{first}; {second}"));
     match commit(store, &manifest).await? {
-        None => Ok(CompletedBackup { manifest, existed: false, warning }),
+        None => Ok(CompletedBackup { manifest, existed: false, warning, timeline: snapshot.timeline }),
         Some(first) => {
             may_be_committed.set(false);
-            accept_existing(first, spec, Some(LiveCluster { id: snapshot.cluster_id, revision: manifest.revision }))
+            accept_existing(
+                first,
+                spec,
+                Some(LiveCluster { id: snapshot.cluster_id, nonce, revision: manifest.revision }),
+            )
         }
     }
 }
@@ -286,7 +299,7 @@ mod tests {
         let stop = CancellationToken::new();
         assert_eq!(
             take(&store, &same(), &stop).await.unwrap(),
-            CompletedBackup { manifest, existed: true, warning: None }
+            CompletedBackup { manifest, existed: true, warning: None, timeline: None }
         );
         for other in [
             BackupSpec { is_idempotent: false, ..same() },

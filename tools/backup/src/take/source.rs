@@ -11,6 +11,7 @@ use quorate_format::bbolt::Reader;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::short_error_chain;
 use quorate_proto::etcdserverpb::{AuthStatusRequest, HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
+use quorate_proto::timeline::Timeline;
 use quorate_rpc::Connection;
 use tonic::Status;
 
@@ -20,6 +21,7 @@ use crate::etcd::{self, ClusterAccess, Session};
 use crate::manifest::KvHash;
 use crate::report::Reason;
 use crate::restore::{self, AuthState, snapshot, space};
+use crate::timeline::record;
 
 /// Maximum number of attempts with each member. A member can stop while it sends its snapshot.
 const ATTEMPTS_MAX: usize = 3;
@@ -38,6 +40,7 @@ pub(super) struct Snapshot {
     /// The database, in a file without a name.
     pub(super) file: File,
     pub(super) cluster_id: u64,
+    pub(super) timeline: Option<Timeline>,
     pub(super) has_leader: bool,
     pub(super) member_id: u64,
     pub(super) version: String,
@@ -56,6 +59,7 @@ struct Candidate {
     session: Session,
     header: ResponseHeader,
     status: StatusResponse,
+    timeline: Option<Timeline>,
 }
 
 /// Downloads a snapshot from the first member that provides one.
@@ -91,9 +95,10 @@ pub(super) async fn fetch(spec: &BackupSpec<'_>) -> Result<Snapshot, Error> {
 
 /// Returns the cluster's ID and newest revision, or `None` if no member could serve a backup.
 pub(super) async fn live_cluster(spec: &BackupSpec<'_>) -> Option<LiveCluster> {
-    let headers = candidates(spec).await.ok()?.into_iter().map(|member| member.header);
-    let newest = headers.max_by_key(|header| header.revision)?;
-    Some(LiveCluster { id: newest.cluster_id, revision: newest.revision })
+    let Candidate { header, timeline, .. } =
+        candidates(spec).await.ok()?.into_iter().max_by_key(|member| member.header.revision)?;
+    let nonce = timeline.map_or(0, |timeline| timeline.nonce);
+    Some(LiveCluster { id: header.cluster_id, nonce, revision: header.revision })
 }
 
 /// Returns `None` if no member responds. etcd 3.4 lacks this RPC.
@@ -143,14 +148,17 @@ async fn candidates(spec: &BackupSpec<'_>) -> Result<Vec<Candidate>, Error> {
 async fn query_status(members: &ClusterAccess, endpoint: &str) -> Result<Candidate, Error> {
     let session = members.session(endpoint).await?;
     let endpoint = quorate_format::secret::address(endpoint);
-    match session.call(StatusRequest {}).await {
-        Ok(status) => Ok(Candidate { endpoint, session, header: status.header.unwrap_or_default(), status }),
+    match session.connection().call_with_headers(StatusRequest {}).await {
+        Ok(response) => {
+            let (timeline, status) = (record::from_status(&response), response.into_inner());
+            Ok(Candidate { endpoint, session, header: status.header.unwrap_or_default(), status, timeline })
+        }
         Err(status) => Err(Error::Rpc { endpoint, status: Box::new(status) }),
     }
 }
 
 async fn fetch_from(candidate: Candidate, spool: &Path) -> Result<Snapshot, Error> {
-    let Candidate { endpoint, session, header, status } = candidate;
+    let Candidate { endpoint, session, header, status, timeline } = candidate;
     let to_error = |error| match error {
         restore::Error::Dir { path, source } => Error::Spool { path, source },
         error => error.into(),
@@ -163,6 +171,10 @@ async fn fetch_from(candidate: Candidate, spool: &Path) -> Result<Snapshot, Erro
     let taken = Timestamp::now();
     let shared = file.try_clone().map_err(|source| Error::Spool { path: spool.to_owned(), source })?;
     let reader = Reader::new(shared).map_err(contents::Error::from)?;
+    // The member may have been restarted on another timeline since its status.
+    let timeline =
+        if timeline.is_some() { record::from_snapshot(&reader) } else { record::from_etcd_snapshot(&reader) };
+    let timeline = timeline.map_err(restore::Error::from)?;
     let contents = contents::of(&reader).map_err(contents::Error::from)?;
     tracing::info!(endpoint, revision = contents.revision, "comparing the snapshot's hash with the member's");
     let timeout = etcd::scan_timeout(HASH_TIMEOUT, database_bytes);
@@ -191,6 +203,7 @@ async fn fetch_from(candidate: Candidate, spool: &Path) -> Result<Snapshot, Erro
     Ok(Snapshot {
         file,
         cluster_id,
+        timeline,
         has_leader,
         member_id,
         version,

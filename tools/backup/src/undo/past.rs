@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use super::{Cluster, Error, Spool};
 use crate::changes::{ChunkStore, RecoveryTarget};
-use crate::restore::{self, Replay, ReplayBase};
+use crate::restore::{self, Replay, ReplayBase, Segment};
 
 /// The keys that an undo may write.
 pub struct Past {
@@ -38,9 +38,8 @@ pub(super) struct PastKey {
 /// Where a [`Past`] is read from.
 pub struct Source {
     pub prefix: Bytes,
-    pub chunk_store: ChunkStore,
-    /// The last good state. `None` means the snapshot.
-    pub at: Option<RecoveryTarget>,
+    /// The changes from the snapshot to the last good state.
+    pub segments: Vec<Segment>,
     pub until: Option<RecoveryTarget>,
 }
 
@@ -49,12 +48,13 @@ impl Past {
         let read = tokio::task::spawn_blocking(move || {
             let mut past = Self { keys: BTreeMap::new(), spool, revision: 0, until_revision: None };
             let mut base = past.read_snapshot(&source, snapshot)?;
-            if let Some(at) = source.at {
-                base = source.replay(&base, at, |key, pair| past.set_good(key, pair))?;
+            for (index, Segment { chunk_store, after, target, .. }) in source.segments.iter().enumerate() {
+                let start = if index == 0 { base } else { ReplayBase::from_revision(*after) };
+                base = source.replay(chunk_store, &start, *target, |key, pair| past.set_good(key, pair))?;
             }
             past.revision = base.revision;
-            if let Some(until) = source.until {
-                past.read_mistake(&source, &base, until)?;
+            if let Some((until, last)) = source.until.zip(source.segments.last()) {
+                past.read_mistake(&source, &last.chunk_store, &base, until)?;
             }
             Ok(past)
         });
@@ -122,8 +122,14 @@ impl Past {
         });
     }
 
-    fn read_mistake(&mut self, source: &Source, base: &ReplayBase, until: RecoveryTarget) -> Result<(), Error> {
-        let end = source.replay(base, until, |key, pair| {
+    fn read_mistake(
+        &mut self,
+        source: &Source,
+        chunk_store: &ChunkStore,
+        base: &ReplayBase,
+        until: RecoveryTarget,
+    ) -> Result<(), Error> {
+        let end = source.replay(chunk_store, base, until, |key, pair| {
             self.keys.entry(key).or_default().after =
                 pair.map_or(After::Deleted, |pair| After::Put(Version::of(&pair)));
             Ok(())
@@ -133,7 +139,7 @@ impl Past {
             return Ok(());
         }
         // The cluster can't tell whether a missing key was recreated and deleted again. Only the change log can.
-        let rest = source.replay(&end, RecoveryTarget::Revision(i64::MAX), |key, _| {
+        let rest = source.replay(chunk_store, &end, RecoveryTarget::Revision(i64::MAX), |key, _| {
             if let Some(key) = self.keys.get_mut(&key).filter(|key| key.after == After::Deleted) {
                 key.after = After::Recreated;
             }
@@ -150,13 +156,14 @@ impl Source {
     /// Calls `each` for every write to the prefix, and returns the point reached. Blocks.
     fn replay(
         &self,
+        chunk_store: &ChunkStore,
         base: &ReplayBase,
         target: RecoveryTarget,
         mut each: impl FnMut(Bytes, Option<KeyValue>) -> Result<(), Error>,
     ) -> Result<ReplayBase, Error> {
         let mut replay = Handle::current().block_on(async {
-            restore::await_recorder(&self.chunk_store, base.revision, target).await;
-            Replay::open(self.chunk_store.clone(), base, target).await
+            restore::await_recorder(chunk_store, base.revision, target).await;
+            Replay::open(chunk_store.clone(), base, target).await
         })?;
         while let Some(change) = replay.next().map_err(restore::Error::Change)? {
             if let Change::Row { key, value } = change
@@ -166,7 +173,7 @@ impl Source {
             }
         }
         let reached = replay.next_base();
-        replay.finish().map_err(|reached| Error::NotRecorded(restore::Error::ChangesMissing(reached)))?;
+        replay.finish().map_err(Error::NotRecorded)?;
         Ok(reached)
     }
 

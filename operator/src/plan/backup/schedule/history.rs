@@ -44,17 +44,20 @@ pub(super) fn update(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDec
         if let Some(catalogue) = &reported.catalogue {
             status.backups = catalogue.count;
             status.stored_size = Some(catalogue.stored_size.clone());
+            status.live_timelines = catalogue.live_timelines;
             // Delete the EtcdBackup resources whose data the retention policy has pruned. A backup was pruned if it
             // finished before the oldest backup that is still in the store.
             //
-            // The store's catalogue covers one cluster id, so ignore backups of other clusters or stores. Compare the
-            // finish time: the timestamp in a backup's id can be much earlier than its run.
+            // The store's catalogue covers one cluster id, so those of earlier clusters are known only by their ids.
+            // Compare the finish time: the timestamp in a backup's id can be much earlier than its run.
             let oldest = time_of(&catalogue.oldest);
             let is_gone = |backup: &&EtcdBackup| {
                 let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == reported.cluster_id;
                 let finished = backup.status.as_ref().filter(is_listed).and_then(|status| status.finished.as_ref());
+                let id = backup.status.as_ref().and_then(|status| status.id.as_ref());
                 backup.spec.store == newest.spec.store
-                    && finished.zip(oldest).is_some_and(|(finished, oldest)| finished.0 < oldest)
+                    && (finished.zip(oldest).is_some_and(|(finished, oldest)| finished.0 < oldest)
+                        || id.is_some_and(|id| catalogue.pruned.contains(id)))
             };
             decision
                 .delete

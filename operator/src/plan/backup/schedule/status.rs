@@ -17,6 +17,8 @@ use crate::plan::readiness::{self, Readiness};
 const MAX_RECORDER_LAG: i64 = 100_000;
 /// A backup appears in the store shortly after the time at which it has finished.
 const COMMIT_TIME: SignedDuration = SignedDuration::from_secs(5);
+const SEVERAL_TIMELINES: &str = "the store also has the data of another cluster, such as a clone or an earlier one that \
+    wasn't restored, so a restore would wait for a choice";
 
 pub(super) fn update_recorder(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecision) {
     let status = &mut decision.status;
@@ -107,6 +109,9 @@ pub(super) fn finish(
     }
     match (&observed.auto_mismatch, observed.auto_since) {
         (Some(why), _) => set_condition(AUTO_RESTORABLE, ("False", "BootstrapDiffers", why)),
+        (None, _) if status.live_timelines > Some(1) => {
+            set_condition(AUTO_RESTORABLE, ("False", "SeveralTimelines", SEVERAL_TIMELINES))
+        }
         (None, Some(_)) => {
             set_condition(AUTO_RESTORABLE, ("True", "AsWanted", "bootstrap.auto has a schedule's store"))
         }

@@ -13,11 +13,13 @@ use quorate_machine::background;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::served::etcdserverpb::maintenance_server::Maintenance;
+use quorate_proto::timeline::Timeline;
 use quorate_store::apply::{self, Rules};
 use quorate_store::auth::Caller;
 use quorate_telemetry::metrics::Metrics;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use super::auth::Credentials;
@@ -196,6 +198,10 @@ impl Maintenance for Service {
         });
         if let rebuilt_at @ 1.. = self.metrics.server.store_rebuilt_at.get() {
             response.metadata_mut().insert(etcd_error::STORE_REBUILT_HEADER, rebuilt_at.into());
+        }
+        if let Some(timeline) = self.member.store().timeline() {
+            let value = MetadataValue::from_bytes(&prost::Message::encode_to_vec(&timeline));
+            response.metadata_mut().insert_bin(Timeline::HEADER, value);
         }
         Ok(response)
     }

@@ -1,0 +1,171 @@
+//! Every recovery continues the right history, with no flag.
+
+use etcd_client::WatchOptions;
+use jiff::Timestamp;
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::wait::{self, Check};
+use serde_json::Value;
+
+use super::cli::{Fixture, WAIT_TIMEOUT, target_flags, unstarted};
+use super::latest::{record, start_with};
+use super::undo::{contents, endpoints, write};
+
+async fn restore(fixture: &Fixture, flags: &str) -> (Cluster, String) {
+    let (cluster, _) = start_with(fixture, &format!("restore {flags}")).await;
+    let contents = contents(&mut cluster.client().await.unwrap()).await;
+    (cluster, contents)
+}
+
+async fn revision(cluster: &Cluster) -> i64 {
+    cluster.members()[0].status().await.unwrap().header().unwrap().revision()
+}
+
+async fn survive_three_disasters_on_one_backup(flavour: Flavour) {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(flavour).await.unwrap());
+    write(&mut cluster.client().await.unwrap(), "gone=1 kept=1").await;
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let steps = [("a=1 b=1", "a=1 b=1 gone=1 kept=1"), ("gone a=2", "a=2 b=1 kept=1"), ("b c=1", "a=2 c=1 kept=1")];
+    for (words, expected) in steps {
+        let seen = record(&fixture, &cluster, words).await;
+        cluster = Cluster::builder(flavour, 1).prepare().unwrap();
+        fixture.succeeds(&format!("restore {}", target_flags(&cluster))).await;
+        cluster.launch_all().await.unwrap();
+        assert_eq!(contents(&mut cluster.client().await.unwrap()).await, expected);
+        assert!(revision(&cluster).await > seen);
+    }
+    let (with_history, contents) = restore(&fixture, "--bump-revision=0").await;
+    assert_eq!((&*contents, revision(&with_history).await), ("a=2 c=1 kept=1", 2_000_000_009));
+}
+
+#[tokio::test]
+async fn one_backup_and_the_recorded_changes_survive_three_disasters() {
+    survive_three_disasters_on_one_backup(Flavour::Quorate).await;
+}
+
+#[tokio::test]
+async fn one_backup_of_etcd_and_the_recorded_changes_survive_three_disasters() {
+    survive_three_disasters_on_one_backup(Flavour::Upstream).await;
+}
+
+#[tokio::test]
+async fn cluster_that_started_on_an_empty_disk_is_never_taken_for_the_real_one() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    let take = format!("take --keep-last=1 {}", endpoints(&cluster));
+    write(&mut cluster.client().await.unwrap(), "real=1").await;
+    let real = fixture.succeeds(&take).await["backup"].take();
+    cluster.member(0).kill().unwrap();
+    std::fs::remove_dir_all(cluster.member(0).data_dir()).unwrap();
+    cluster.launch_all().await.unwrap();
+    write(&mut cluster.client().await.unwrap(), "new=1 new=2 new=3").await;
+    let report = fixture.succeeds(&take).await;
+    assert!(report["backup"]["clusterId"] == real["clusterId"] && report["liveTimelines"] == 2, "{report}");
+
+    let flag = format!("--timeline {}", real["timeline"].as_str().unwrap());
+    let message = fixture.fails(&format!("restore {}", target_flags(&unstarted())), "BackupAmbiguous").await;
+    assert!(message.contains(&flag), "{message}");
+    assert_eq!(restore(&fixture, &flag).await.1, "real=1");
+}
+
+#[tokio::test]
+async fn restore_follows_a_point_in_time_recovery_and_still_reaches_the_abandoned_writes() {
+    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let good = record(&fixture, &cluster, "good=1").await;
+    let bad = record(&fixture, &cluster, "bad=1").await;
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let (restored, _) = restore(&fixture, &format!("--at-revision={good}")).await;
+    let seen = record(&fixture, &restored, "later=1").await;
+    assert_eq!(restore(&fixture, "").await.1, "good=1 later=1");
+    let (abandoned, contents) = restore(&fixture, &format!("--at-revision={bad}")).await;
+    assert_eq!(contents, "bad=1 good=1");
+    assert!(revision(&abandoned).await > seen);
+}
+
+#[tokio::test]
+async fn forced_recovery_reuses_no_revision_and_needs_no_new_backup() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::builder(Flavour::Quorate, 3).start().await.unwrap());
+    let (take, all) = (format!("take --keep-last=1 {}", endpoints(&cluster)), cluster.endpoints().join(","));
+    fixture.succeeds(&take).await;
+    let _recorder = fixture.record(&format!("--endpoints={all} --interval-ms=100")).await;
+    write(&mut cluster.client().await.unwrap(), "common=1").await;
+    cluster.common_revision().await.unwrap();
+    cluster.member(0).terminate().await.unwrap();
+    let lost = write(&mut cluster.members()[1].client().await.unwrap(), "lost=1").await;
+    fixture.wait_for_verify(&format!("--at-revision={lost}")).await;
+    for at in [1, 2] {
+        cluster.member(at).kill().unwrap();
+    }
+    cluster.member(0).flag("--force-new-cluster");
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+
+    let mut client = cluster.members()[0].client().await.unwrap();
+    let mut resumed = client.watch("lost", Some(WatchOptions::new().with_start_revision(lost + 1))).await.unwrap();
+    while resumed.message().await.unwrap().unwrap().compact_revision() == 0 {}
+    let last = write(&mut client, "new=1").await;
+    fixture.wait_for_verify(&format!("--at-revision={last}")).await;
+    assert_eq!(restore(&fixture, "").await.1, "common=1 new=1");
+    let deleted = write(&mut client, "common").await;
+    fixture.wait_for_verify(&format!("--at-revision={deleted}")).await;
+    assert_eq!(fixture.succeeds("changes --deletes").await["changes"]["count"], 1);
+    fixture.succeeds(&format!("undo --prefix=common --at-revision={last} --yes {}", endpoints(&cluster))).await;
+    assert_eq!(fixture.succeeds(&take).await["liveTimelines"], 1);
+    assert_eq!(restore(&fixture, "").await.1, "common=1 new=1");
+}
+
+#[tokio::test]
+async fn password_that_a_restore_has_set_survives_the_next_restore() {
+    let (fixture, source) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    let mut client = source.client().await.unwrap();
+    client.user_add("root", "old", None).await.unwrap();
+    client.user_grant_role("root", "root").await.unwrap();
+    client.auth_enable().await.unwrap();
+    fixture.succeeds(&format!("take --user=root:old {}", endpoints(&source))).await;
+    std::fs::write(fixture.path("password"), "new").unwrap();
+    let (first, report) = start_with(&fixture, "restore --root-password-file=@/password").await;
+    let _recorder = fixture.record(&format!("--user=root:new --interval-ms=100 {}", endpoints(&first))).await;
+    let states =
+        fixture.path(&format!("store/changes/{}/access", report["restored"]["newClusterId"].as_str().unwrap()));
+    let is_stored = |entry: std::io::Result<std::fs::DirEntry>| !entry.unwrap().path().to_str().unwrap().contains('#');
+    let has_state = async || {
+        Ok(Check::from_result(states.read_dir().is_ok_and(|mut all| all.any(is_stored)).then_some(()).ok_or("none")))
+    };
+    wait::until("the recorded users", WAIT_TIMEOUT, has_state).await.unwrap();
+    let (second, _) = start_with(&fixture, "restore").await;
+    fixture.succeeds(&format!("take --user=root:new {}", endpoints(&second))).await;
+}
+
+#[tokio::test]
+async fn members_that_are_restored_one_after_another_share_a_cluster_id_only_with_the_same_data() {
+    let (fixture, source) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&source))).await;
+    record(&fixture, &source, "a=1").await;
+    let cluster = Cluster::builder(Flavour::under_test(), 3).prepare().unwrap();
+    let mut ids: Vec<Value> = Vec::new();
+    for (at, member) in cluster.members().iter().enumerate() {
+        if at == 2 {
+            record(&fixture, &source, "b=1").await;
+        }
+        let (dir, name, url, all) = (member.data_dir(), member.name(), member.peer_url(), cluster.initial_cluster());
+        let flags = format!("--name={name} --initial-advertise-peer-urls={url} --initial-cluster={all}");
+        let line = format!("restore --data-dir={} {flags} --initial-cluster-token=t", dir.display());
+        ids.push(fixture.succeeds(&line).await["restored"]["newClusterId"].take());
+    }
+    assert!(ids[0] == ids[1] && ids[1] != ids[2], "{ids:?}");
+}
+
+#[tokio::test]
+async fn time_inside_an_outage_of_the_recorder_is_refused_with_both_revisions() {
+    let (fixture, cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let (before, mut client) = (record(&fixture, &cluster, "a=1").await, cluster.client().await.unwrap());
+    write(&mut client, "b=1").await;
+    let inside = Timestamp::now();
+    let after = write(&mut client, "c=1").await;
+    let _recorder = fixture.record(&format!("{} --interval-ms=100", endpoints(&cluster))).await;
+    fixture.wait_for_verify(&format!("--at-revision={after}")).await;
+    let message = fixture.fails(&format!("verify --at={inside}"), "ChangesMissing").await;
+    assert!(message.contains(&format!("between revision {before} and revision {after}")), "{message}");
+    assert_eq!(restore(&fixture, "--at=now").await.1, "a=1 b=1 c=1");
+}

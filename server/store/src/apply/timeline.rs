@@ -1,0 +1,58 @@
+//! Begins a timeline, at a bootstrap or a forced recovery. See docs/adr/0026-timelines.md.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::timeline::{Parent, Recovery, Timeline};
+
+use super::{compaction, execution::Execution};
+use crate::error::Error;
+use crate::state::meta;
+
+/// Precedes a [`ForcedRecovery`] in an entry. Release 0.2.0 can't decode that, so it exits instead of diverging.
+pub(super) const PREFIX: &[u8] = &[0, 0, 2];
+
+/// The entry after `--force-new-cluster` has removed voters, which may have served later revisions.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ForcedRecovery {
+    #[prost(fixed64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(fixed64, tag = "2")]
+    pub nonce: u64,
+}
+
+impl ForcedRecovery {
+    /// Returns the data of the entry, which [`Payload::decode`](super::Payload::decode) reads.
+    pub fn to_entry(self) -> Bytes {
+        [PREFIX, &self.encode_to_vec()].concat().into()
+    }
+}
+
+/// Must precede the attributes of the same entry. Only the first ones of a cluster count, so that a member of 0.2.0
+/// doesn't miss the start of a timeline during a rolling upgrade.
+pub(super) fn begin_at_bootstrap(exec: &mut Execution<'_>, nonce: u64) {
+    let cluster = &exec.state.cluster;
+    if nonce != 0 && cluster.attributes.is_empty() && cluster.timeline.is_none() && !exec.rules.is_etcd() {
+        set(exec, Timeline { nonce, recovery: None });
+    }
+}
+
+/// Raises the revision above any that a client may have seen, and compacts there, so that such a client lists again.
+pub(super) fn begin_after_force(exec: &mut Execution<'_>, forced: ForcedRecovery) -> Result<(), Error> {
+    let (ForcedRecovery { cluster_id, nonce }, revision) = (forced, exec.state.revision);
+    let former = exec.state.cluster.timeline.clone().unwrap_or_default();
+    let parent = Some(Parent { cluster_id, nonce: former.nonce, revision, ..Parent::default() });
+    // Only one earlier recovery is kept, because the record must fit in a header.
+    let of_parent = former.recovery.map(|recovery| Box::new(Recovery { of_parent: None, ..recovery }));
+    let first_revision = revision + Timeline::BUMP;
+    set(exec, Timeline { nonce, recovery: Some(Recovery { cluster_id, first_revision, parent, of_parent }) });
+    exec.state.revision = first_revision;
+    compaction::compact(exec, &pb::CompactionRequest { revision: first_revision, physical: false }).map(drop)
+}
+
+fn set(exec: &mut Execution<'_>, timeline: Timeline) {
+    exec.write_meta(meta::TIMELINE, Some(timeline.encode_to_vec().into()));
+    Arc::make_mut(&mut exec.state.cluster).timeline = Some(timeline);
+}

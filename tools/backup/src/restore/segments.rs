@@ -1,0 +1,107 @@
+//! The recorded changes that a restore replays, as one segment for each timeline.
+
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use quorate_format::bbolt::Reader;
+
+use super::access::{Access, Recording};
+use super::{Error, Replay, ReplayBase, SelectedState, await_recorder};
+use crate::changes::{ChunkName, ChunkStore, Log, RecoveryTarget};
+use crate::codec::DecryptionKeys;
+use crate::manifest::Manifest;
+use crate::timeline::TimelineId;
+
+const LATER_ACCESS_NOT_RECORDED: &str = "users, roles and passwords are those of an earlier timeline, because their \
+    later changes are not recorded: repeat them, such as the deletion of a user";
+
+/// The changes of one timeline, up to the target or to the fork of the next timeline.
+pub struct Segment {
+    pub chunk_store: ChunkStore,
+    /// The revision of the backup, or the first revision of a later timeline.
+    pub after: i64,
+    pub target: RecoveryTarget,
+    /// Whether the target is the end of the change log, which is then in `log`.
+    pub is_latest: bool,
+    pub log: Option<Log>,
+}
+
+/// The chunks of all segments. They are listed once, so that each replay reads the same.
+pub struct ListedChanges<'a> {
+    segments: Vec<(&'a Segment, Vec<ChunkName>)>,
+    pub stored_bytes: u64,
+}
+
+impl Segment {
+    /// Returns a segment without changes.
+    pub(super) fn new(chunk_store: ChunkStore, after: i64) -> Self {
+        Self { chunk_store, after, target: RecoveryTarget::Revision(after), is_latest: false, log: None }
+    }
+
+    pub(super) fn after_backup(backup: &Manifest, store: &Arc<dyn ObjectStore>, keys: &DecryptionKeys) -> Self {
+        Self::new(ChunkStore::for_backup(backup, store.clone(), keys.clone()), backup.revision)
+    }
+
+    pub async fn recording<'a>(&'a self, backup: &'a Manifest) -> Result<Recording<'a>, Error> {
+        let Self { ref chunk_store, target, is_latest, log, .. } = *self;
+        let log = if is_latest { log } else { chunk_store.log().await? };
+        Ok(Recording { chunk_store, backup, log, target, is_latest })
+    }
+}
+
+impl SelectedState {
+    /// Returns the timeline to which the state belongs.
+    pub fn timeline(&self) -> TimelineId {
+        self.segments
+            .last()
+            .map_or_else(|| self.backup.manifest.timeline_id(), |last| last.chunk_store.timeline().clone())
+    }
+
+    /// Lists the chunks. If the target is a very recent time, it first waits for the recorder.
+    pub async fn list_changes(&self) -> Result<ListedChanges<'_>, Error> {
+        let mut listed = ListedChanges { segments: Vec::new(), stored_bytes: 0 };
+        for segment @ Segment { chunk_store, after, target, .. } in &self.segments {
+            await_recorder(chunk_store, *after, *target).await;
+            let objects = chunk_store.objects(*after, *target).await?;
+            listed.stored_bytes +=
+                objects.iter().filter(|(name, _)| name.last > *after).map(|(_, bytes)| bytes).sum::<u64>();
+            listed.segments.push((segment, objects.into_iter().map(|(name, _)| name).collect()));
+        }
+        Ok(listed)
+    }
+
+    /// Returns the last bump of the revision between the segments. The cluster was compacted there.
+    pub fn last_bump(&self) -> Option<i64> {
+        let mut forks = self.segments.iter().zip(self.segments.iter().skip(1));
+        forks
+            .rfind(|(parent, child)| parent.target != RecoveryTarget::Revision(child.after))
+            .map(|(_, child)| child.after)
+    }
+
+    /// Takes the users, roles and policy from the last timeline that has recorded them.
+    pub async fn access(&self, snapshot: &Reader) -> Result<Access, Error> {
+        let mut skips_changes = false;
+        for (index, segment) in self.segments.iter().enumerate().rev() {
+            let recording = segment.recording(&self.backup.manifest).await?;
+            if index == 0 || recording.has_state().await? {
+                let Access { buckets, warning } = recording.access(snapshot).await?;
+                let warning = warning.or_else(|| skips_changes.then(|| LATER_ACCESS_NOT_RECORDED.to_owned()));
+                return Ok(Access { buckets, warning });
+            }
+            skips_changes |= recording.log.is_some();
+        }
+        Ok(Access::default())
+    }
+}
+
+impl ListedChanges<'_> {
+    /// Starts a replay on the backup's `base`. Returns `None` if there is no segment.
+    pub fn replay(&self, base: &ReplayBase) -> Option<Replay> {
+        let replays = self.segments.iter().enumerate().map(|(index, (segment, names))| {
+            let Segment { chunk_store, after, target, .. } = segment;
+            let base = if index == 0 { base } else { &ReplayBase::from_revision(*after) };
+            Replay::start(chunk_store.clone(), names.clone(), chunk_store.cluster_id(), base, *target)
+        });
+        replays.rev().reduce(|later, earlier| earlier.followed_by(later))
+    }
+}
