@@ -250,4 +250,17 @@ mod tests {
         let before = cluster(Phase::Running, Some("ErrImagePull: other words"));
         assert!(for_decision(&before, &healthy(), &stuck).is_empty());
     }
+
+    #[test]
+    fn restore_emits_event_once() {
+        let healthy = || Summary::new(Phase::Running, Reason::AsWanted, "fine").waiting();
+        let mut restored = status(Phase::Running, None);
+        let report = serde_json::json!({"revision": 7, "time": "2026-11-28T05:00:00Z"});
+        restored.restored = serde_json::from_value(report).unwrap();
+        let mut before = cluster(Phase::Running, None);
+        let notes = for_decision(&before, &healthy(), &restored).into_iter().filter_map(|event| event.note);
+        assert_eq!(notes.collect::<Vec<_>>(), ["restored to 2026-11-28T05:00:00Z, revision 7"]);
+        before.status = Some(restored.clone());
+        assert!(for_decision(&before, &healthy(), &restored).is_empty());
+    }
 }

@@ -73,4 +73,17 @@ mod tests {
         world.members[0].pvc.as_mut().unwrap().annotations_mut().clear();
         assert!(kept_pvcs(&world).unwrap().contains(&world.members[0].name()));
     }
+
+    #[test]
+    fn empty_store_causes_warning_until_the_cluster_has_its_id() {
+        let mut world = Sim::converged(1).world();
+        let ended = json!({"terminated": {"exitCode": 0, "message": r#"{"empty":true}"#}});
+        let fetch = json!([{"name": crate::desired::backup::worker::CONTAINER, "state": ended}]);
+        let status = world.members[0].pod.as_mut().unwrap().status.as_mut().unwrap();
+        status.init_container_statuses = serde_json::from_value(fetch).unwrap();
+        let is_reported = |world: &World| find(world).iter().any(|(reason, _)| *reason == "StoreEmpty");
+        assert!(!is_reported(&world));
+        world.cluster.status.as_mut().unwrap().cluster_id = None;
+        assert!(is_reported(&world));
+    }
 }

@@ -165,6 +165,7 @@ mod tests {
         ];
         check(Reason::StoreMisconfigured, &misconfigured);
         check(Reason::StoreMissing, &["404 Not Found: <Error><Code>NoSuchBucket</Code></Error>"]);
+        check(Reason::BackupDamaged, &["403 Forbidden: <Code>InvalidObjectState</Code>", "409 Conflict: BlobArchived"]);
         check(Reason::InvalidArguments, &["URL scheme is not allowed"]);
         check(Reason::NoSpace, &["Unable to copy data to file: No space left on device (os error 28)"]);
     }

@@ -501,4 +501,12 @@ mod tests {
         assert!(is_retained(&generic("Object 'x' is subject to bucket's retention policy")));
         assert!(!is_retained(&generic("Access Denied. (code: AccessDenied)")));
     }
+
+    #[tokio::test]
+    async fn conflict_that_left_no_object_is_an_outage() {
+        let (store, path) = (object_store::memory::InMemory::new(), Path::from("chunk"));
+        let conflict = object_store::Error::AlreadyExists { path: path.to_string(), source: "409 Conflict".into() };
+        let error = ok_if_identical(conflict, &store, &path, &Bytes::new()).await.unwrap_err();
+        assert_eq!(reason(&error), Reason::StoreUnavailable);
+    }
 }

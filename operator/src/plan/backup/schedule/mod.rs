@@ -274,7 +274,7 @@ pub(super) mod tests {
 
     use super::*;
     use crate::crd::rehearsal::REHEARSED;
-    use crate::crd::schedule::{Gap, RECORDING, RECOVERY_POINT_MET};
+    use crate::crd::schedule::{AUTO_RESTORABLE, Gap, RECORDING, RECOVERY_POINT_MET};
     use crate::desired::backup::job;
     use crate::plan::readiness::tests::kstatus;
 
@@ -487,6 +487,19 @@ pub(super) mod tests {
         assert_eq!(decide_at(&again, "2026-11-28T05:30:01Z", backups()).status.successes, 1);
         let counted = schedule(json!({"failedHistoryLimit": 1}), json!(status));
         assert_eq!(decide_at(&counted, "2026-11-28T05:30:01Z", backups()).delete, ["f1"]);
+    }
+
+    #[test]
+    fn catalogue_reports_pruned_backups_of_earlier_clusters_and_other_timelines() {
+        let mut earlier = completed("earlier", "2026-11-28T04:10:05Z", 3);
+        earlier.status.as_mut().unwrap().cluster_id = Some("other".to_owned());
+        let mut newest = completed("newest", "2026-11-28T05:00:05Z", 9);
+        let catalogue = newest.status.as_mut().unwrap().catalogue.as_mut().unwrap();
+        (catalogue.pruned, catalogue.live_timelines) = (vec!["20261128T041005Z".to_owned()], Some(2));
+        let decision = decide_at(&schedule(json!({}), json!({})), "2026-11-28T05:30:00Z", vec![earlier, newest]);
+        assert_eq!(decision.delete, ["earlier"]);
+        let restorable = decision.status.conditions.iter().find(|one| one.type_ == AUTO_RESTORABLE).unwrap();
+        assert_eq!((restorable.status.as_str(), restorable.reason.as_str()), ("False", "SeveralTimelines"));
     }
 
     #[test]
