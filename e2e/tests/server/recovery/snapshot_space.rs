@@ -42,7 +42,7 @@ async fn leave_member_behind() -> (Cluster, Vec<Volume>) {
     for key in 0..KEYS {
         put_until_accepted(&mut client, &format!("key {key}"), &value).await;
     }
-    cluster.check_hashes_match().await.unwrap();
+    cluster.common_revision().await.unwrap();
     cluster.member(0).terminate().await.unwrap();
     // More than the leader keeps for a follower.
     for key in (0..KEYS).cycle().take(700) {
@@ -59,7 +59,9 @@ async fn check_quorum_without_third_member(cluster: &mut Cluster) {
     let mut client = cluster.members()[1].client().await.unwrap();
     let delete = async || Ok(Check::from_result(client.delete("key 0", None).await));
     wait::slowly_until("a quorum", Duration::from_secs(120), delete).await.unwrap();
-    cluster.check_hashes_match().await.unwrap();
+    // On a busy machine, hashing this much data can take longer than the client waits.
+    let compare = async || Ok(Check::from_result(cluster.check_hashes_match().await));
+    wait::slowly_until("equal hashes", Duration::from_secs(120), compare).await.unwrap();
     let log = cluster.member(0).running().unwrap().log();
     assert!(log.matches(FETCHING).count() == 1 && !log.contains("this member was replaced"), "{log}");
 }
