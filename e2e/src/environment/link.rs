@@ -187,24 +187,29 @@ impl Hold {
     async fn wait(&mut self) {
         let dialer = *self.held.borrow();
         let Some(dialer) = dialer.filter(|dialer| self.not_opened_by != Some(*dialer)) else { return };
-        if self.is_opened_by(dialer) == Some(false) {
+        let (source, destination) = (self.source, self.destination);
+        // On the runtime, the lookup would stall the connections of all links.
+        let lookup = tokio::task::spawn_blocking(move || is_opened_by(dialer, source, destination));
+        if matches!(lookup.await, Ok(Some(false))) {
             self.not_opened_by = Some(dialer);
         } else {
             // The sender outlives the connections.
             let _ = self.held.wait_for(Option::is_none).await;
         }
     }
+}
 
-    /// Returns `None` if the socket or the process is gone.
-    fn is_opened_by(&self, process: Pid) -> Option<bool> {
-        let sockets = std::fs::read_to_string("/proc/net/tcp").ok()?;
-        let [source, destination] = [self.source, self.destination].map(|address| format!(":{:04X}", address.port()));
-        let mut rows = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let inode = rows.find(|row| row[1].ends_with(&source) && row[2].ends_with(&destination))?[9];
-        let files = std::fs::read_dir(format!("/proc/{}/fd", process.as_raw_nonzero())).ok()?;
-        let mut targets = files.flatten().filter_map(|file| file.path().read_link().ok());
-        Some(targets.any(|target| target.to_string_lossy() == format!("socket:[{inode}]")))
-    }
+/// Returns `None` if the socket or the process is gone.
+fn is_opened_by(process: Pid, source: SocketAddr, destination: SocketAddr) -> Option<bool> {
+    let sockets = std::fs::read("/proc/net/tcp").ok()?;
+    // Other tests leave tens of thousands of rows, and parsing each would take longer than an election.
+    let row = memchr::memmem::find_iter(&sockets, &format!(":{:04X} ", source.port()))
+        .filter_map(|at| std::str::from_utf8(sockets[at..].split(|byte| *byte == b'\n').next()?).ok())
+        .map(|row| Vec::from_iter(row.split_whitespace()))
+        .find(|row| row[1].ends_with(&format!(":{:04X}", destination.port())))?;
+    let socket = format!("socket:[{}]", row.get(8).filter(|inode| **inode != "0")?);
+    let files = std::fs::read_dir(format!("/proc/{}/fd", process.as_raw_nonzero())).ok()?;
+    Some(files.flatten().any(|file| file.path().read_link().is_ok_and(|target| target.as_os_str() == &*socket)))
 }
 
 async fn relay(mut from: OwnedReadHalf, to: OwnedWriteHalf, hold: Hold, state: &State, dialer: &OnceLock<u64>) {
