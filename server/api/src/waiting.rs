@@ -60,7 +60,7 @@ impl admin::Probe for Waiting {
         Vec::new()
     }
 
-    fn corruption(&self) -> Option<String> {
+    fn waits_because(&self) -> Option<String> {
         Some(match self {
             Self::Replacement { reason } => {
                 format!("the member waits until the others have replaced it, because it has lost data: {reason}")
@@ -218,7 +218,8 @@ mod tests {
         for _ in 0..2 {
             for (path, kind, status, expected) in [
                 ("/livez", "text/plain", " 200 ", "ok"),
-                ("/readyz", "text/plain", " 503 ", "the disk has lost the last writes"),
+                ("/readyz", "text/plain", " 503 ", "the disk has lost the last writes\n[+]data_corruption ok"),
+                ("/readyz?exclude=linearizable_read", "text/plain", " 503 ", "[-]started failed: the member waits"),
                 ("/health", "text/plain", " 503 ", "RAFT NO LEADER"),
                 ("/metrics", "text/plain", " 200 ", "etcd_"),
                 ("/v3/kv/range", "application/json", " 503 ", r#"{"code":14,"message":"etcdserver: this member waits"#),

@@ -22,6 +22,8 @@ use crate::takeover::TakeoverState;
 
 /// Name prefix of outgoing snapshots and other temporary store checkpoints. Leftovers are deleted at startup.
 pub const OUTGOING_PREFIX: &str = "outgoing-";
+/// Name prefix of those checkpoints that are sent to another member.
+pub const SENT_PREFIX: &str = "outgoing-sent-";
 /// Name prefix of the directories that hold a replaced member's old data.
 pub const FORMER_PREFIX: &str = "former-";
 /// Exists while the member runs, and after a crash.

@@ -3,6 +3,7 @@
 //! A member rejects requests that grow the store early enough to leave space for deletes, compactions and a restart. If
 //! other files fill the disk, it releases the reserve. Its own writes block until there is free space again.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
@@ -63,6 +64,10 @@ impl DiskMonitor {
     /// Checks free space. Creates the reserve if it fits, and releases it if the disk is full.
     pub fn check(&mut self, measure_store: impl FnOnce() -> CompactionSpace) -> io::Result<DiskStatus> {
         let (mut data, mut compaction) = (DiskSpace::from_path(&self.data)?, CompactionSpace::default());
+        // Not earlier, because a transfer under many writes needs some space to finish.
+        if data.free < data.min_free() / 2 {
+            self.give_up_snapshots()?;
+        }
         // Compactions matter only when free space is low.
         if self.is_full || data.free < 2 * data.min_free() {
             compaction = measure_store();
@@ -87,6 +92,14 @@ impl DiskMonitor {
             can_reopen_store: data.free > data.reserved() / 2,
             next_check: if is_low { LOW_SPACE_CHECK_INTERVAL } else { CHECK_INTERVAL },
         })
+    }
+
+    /// Frees the space that outgoing snapshots take.
+    pub fn give_up_snapshots(&self) -> io::Result<()> {
+        if remove_replaced_snapshot_files(&self.data)? {
+            tracing::warn!("the disk is full: gave up a snapshot for another member, which will ask again");
+        }
+        Ok(())
     }
 
     /// Checks free space at startup, and releases the entire reserve if the store needs it to open.
@@ -147,6 +160,27 @@ impl DiskMonitor {
     }
 }
 
+/// An outgoing snapshot consists of hard links, so it takes space only for the SST files that the store has replaced
+/// since. Deletes these, so that a slow or frozen receiver can't fill the sender's disk. Returns whether there were any.
+///
+/// A transfer that still needs one of them fails, and is repeated.
+fn remove_replaced_snapshot_files(member_dir: &Path) -> io::Result<bool> {
+    let mut links: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
+    for snapshot in std::fs::read_dir(member_dir)?.flatten() {
+        if !snapshot.file_name().to_string_lossy().starts_with(data_dir::SENT_PREFIX) {
+            continue;
+        }
+        // The transfer may end at any time, and remove its directory.
+        for file in std::fs::read_dir(snapshot.path()).into_iter().flatten().flatten() {
+            if let (Ok(metadata), true) = (file.metadata(), file.path().extension() == Some("sst".as_ref())) {
+                links.entry((metadata.ino(), metadata.nlink())).or_default().push(file.path());
+            }
+        }
+    }
+    links.retain(|(_, all_links), paths| paths.len() as u64 == *all_links);
+    Ok(links.values().flatten().filter(|path| std::fs::remove_file(path).is_ok()).count() > 0)
+}
+
 /// Whether the data disk counts as full, and what to do with the reserve file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct SpaceDecision {
@@ -192,6 +226,23 @@ mod tests {
         std::fs::write(&reserve, "").unwrap();
         assert!(!disks.check(CompactionSpace::default).unwrap().is_full);
         assert!(reserve.metadata().unwrap().len() > 0, "an unfinished reserve is completed");
+    }
+
+    #[test]
+    fn only_replaced_sst_files_of_outgoing_snapshots_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let files = ["store/1.sst", "outgoing-checked/2.sst", "outgoing-sent-0/CURRENT", "outgoing-sent-0/3.sst"];
+        for file in files.map(path) {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "rows").unwrap();
+        }
+        std::fs::hard_link(path("store/1.sst"), path("outgoing-sent-0/1.sst")).unwrap();
+        std::fs::create_dir(path("outgoing-sent-1")).unwrap();
+        std::fs::hard_link(path("outgoing-sent-0/3.sst"), path("outgoing-sent-1/3.sst")).unwrap();
+        assert_eq!([(); 2].map(|()| remove_replaced_snapshot_files(dir.path()).unwrap()), [true, false]);
+        assert_eq!(files.map(|file| path(file).exists()), [true, true, true, false]);
+        assert!(path("outgoing-sent-0/1.sst").exists());
     }
 
     #[test]

@@ -414,7 +414,13 @@ impl RunningMember {
     ) -> CancellationToken {
         let Recovery { config, data_dir, dial, host: &Host { disk_full_gate, .. } } = *recovery;
         let (stop, store) = (CancellationToken::new(), self.member.store().clone());
-        let check_space = move || disks.check(|| store.compaction_space());
+        let raft = self.member.raft().clone();
+        let check_space = move || {
+            if raft.has_full_disk() && raft.refuses_growth() {
+                disks.give_up_snapshots()?;
+            }
+            disks.check(|| store.compaction_space())
+        };
         let jobs = run_jobs(config, &self.member, data_dir, dial, check_space, disk_full_gate);
         self.internal_tasks.spawn(stop.clone().run_until_cancelled_owned(jobs));
         let memory = memory::run(MemoryBudget::new(config), self.member.clone(), wal, self.metrics.clone());

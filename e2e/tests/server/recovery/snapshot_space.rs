@@ -34,20 +34,38 @@ async fn member_whose_store_leaves_no_space_for_a_snapshot_restores_the_quorum()
     check_quorum_without_third_member(&mut cluster).await;
 }
 
+/// The sender's checkpoint keeps each file that a compaction replaces.
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn frozen_receiver_of_a_snapshot_does_not_fill_the_disk_of_the_sender() {
+    let (mut cluster, _volumes) = leave_member_behind().await;
+    cluster.launch(0).unwrap();
+    let receiver = cluster.member(0).running().unwrap();
+    receiver.wait_for_log(FETCHING).await.unwrap();
+    receiver.pause().unwrap();
+    overwrite(&cluster, KEYS).await;
+    cluster.member(0).running().unwrap().resume().unwrap();
+    let logs = [1, 2].map(|at| cluster.member(at).running().unwrap().log()).concat();
+    assert!(!logs.contains("restarting the member") && logs.contains("gave up a snapshot"), "{logs}");
+    check_quorum_without_third_member(&mut cluster).await;
+}
+
+async fn overwrite(cluster: &Cluster, puts: usize) {
+    let mut client = cluster.members()[1].client().await.unwrap();
+    let value = Vec::from_iter(rand::random_iter().take(1 << 20));
+    for key in (0..KEYS).cycle().take(puts) {
+        put_until_accepted(&mut client, &format!("key {key}"), &value).await;
+    }
+}
+
 /// Returns a cluster whose member 0 is down, and needs a snapshot that doesn't fit beside its store.
 async fn leave_member_behind() -> (Cluster, Vec<Volume>) {
     let (mut cluster, volumes) = start_on_small_disks().await;
-    let mut client = cluster.members()[1].client().await.unwrap();
-    let value = Vec::from_iter(rand::random_iter().take(1 << 20));
-    for key in 0..KEYS {
-        put_until_accepted(&mut client, &format!("key {key}"), &value).await;
-    }
+    overwrite(&cluster, KEYS).await;
     cluster.common_revision().await.unwrap();
     cluster.member(0).terminate().await.unwrap();
     // More than the leader keeps for a follower.
-    for key in (0..KEYS).cycle().take(700) {
-        put_until_accepted(&mut client, &format!("key {key}"), &value).await;
-    }
+    overwrite(&cluster, 700).await;
     cluster.transfer_leadership(1).await.unwrap();
     (cluster, volumes)
 }

@@ -78,8 +78,10 @@ async fn run_checks<P: Probe>(
     if let Some(refusal) = require_get(method) {
         return refusal;
     }
-    let mut report = String::new();
-    let mut healthy = true;
+    // etcd has no such check, because it serves no probes before it has started. A restart wouldn't help.
+    let waiting = admin.probe.waits_because().filter(|_| kind == "readyz");
+    let mut healthy = waiting.is_none();
+    let mut report = waiting.map(|reason| format!("[-]started failed: {reason}\n")).unwrap_or_default();
     for check in checks {
         let result = check.run(admin).await;
         admin.metrics.server.record_healthcheck(kind, check.name(), result.is_ok());

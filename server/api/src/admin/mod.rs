@@ -41,6 +41,11 @@ pub trait Probe: Send + Sync + 'static {
         None
     }
 
+    /// Returns why the member hasn't started yet, or `None` once it has.
+    fn waits_because(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the leader's id, or `None` if no leader is known.
     fn leader(&self) -> Option<u64>;
 

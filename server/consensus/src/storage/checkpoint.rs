@@ -11,7 +11,7 @@ use openraft::storage::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 use quorate_machine::disk::Disk;
 use quorate_machine::threads;
-use quorate_member::data_dir::OUTGOING_PREFIX;
+use quorate_member::data_dir::SENT_PREFIX;
 use quorate_store::{self as store, PreparedSnapshot, Store};
 
 use crate::membership::convert::stored_membership;
@@ -159,5 +159,5 @@ fn next_checkpoint_dir(dir: &Path) -> PathBuf {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    dir.join(format!("{OUTGOING_PREFIX}{number}"))
+    dir.join(format!("{SENT_PREFIX}{number}"))
 }
