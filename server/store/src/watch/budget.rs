@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Size of a permit. A semaphore grants at most `u32::MAX` permits at once.
@@ -23,6 +25,8 @@ pub struct Budget {
     /// Signals each end of a successful wait.
     granted: watch::Sender<()>,
     stalled: watch::Sender<()>,
+    /// When a synced stream has last reported that it gets no spare memory.
+    starved_at: Mutex<Option<Instant>>,
 }
 
 impl Budget {
@@ -34,6 +38,7 @@ impl Budget {
             permits: permits.into(),
             granted: watch::Sender::new(()),
             stalled: watch::Sender::new(()),
+            starved_at: Mutex::default(),
         }
     }
 
@@ -70,6 +75,16 @@ impl Budget {
     pub fn try_reserve_spare(&self, bytes: usize, is_for_history: bool) -> Option<Reservation> {
         let eighths = if is_for_history { 3 } else { 4 };
         (self.reserved_bytes() + bytes <= self.total_bytes() / 8 * eighths).then(|| self.try_reserve(bytes))?
+    }
+
+    /// Reports a stall, so that clients which have stopped reading lose their reservations. Each report wakes a task for
+    /// every stream, so they are rare.
+    pub fn report_starved_stream(&self) {
+        let mut starved_at = self.starved_at.lock();
+        if starved_at.is_none_or(|time| time.elapsed() >= STALL) {
+            *starved_at = Some(Instant::now());
+            self.stalled.send_replace(());
+        }
     }
 
     /// Waits until `bytes` are free. Callers are served in order. Returns `None` if the queue stays stalled.

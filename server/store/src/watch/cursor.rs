@@ -164,6 +164,11 @@ impl Cursor {
             || self.inbox.first_unread() != NONE
     }
 
+    /// Returns whether the stream has a share of the budget, which it keeps until its client has read the last step.
+    pub fn has_reservation(&self) -> bool {
+        self.reservation.is_some() || self.step_size.reservation.is_some() || self.lagging.read.is_some()
+    }
+
     fn has_backlog(&self) -> bool {
         self.unread.first().is_some() || !self.lagging.ids.is_empty()
     }

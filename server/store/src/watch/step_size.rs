@@ -45,6 +45,9 @@ impl StepSize {
                 break;
             }
             self.factor /= 2;
+            if self.factor == 1 && !is_for_history {
+                hub.budget().report_starved_stream();
+            }
         }
         self.factor * base_bytes
     }
@@ -96,5 +99,19 @@ mod tests {
             size.start(&hub, 1, true);
         }
         assert_eq!(steps(&mut StepSize::new(), &hub, true, Duration::ZERO).await, [256, 1024, 4096, 4096]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_synced_stream_that_cannot_grow_reports_a_stall() {
+        let hub = Hub::new(Options { budget_bytes: 4 << 20, ..Options::default() }, 1);
+        let (mut stalls, mut stalled, mut lagging) = (hub.budget().stalls(), StepSize::new(), StepSize::new());
+        steps(&mut stalled, &hub, true, Duration::ZERO).await;
+        lagging.finish(true);
+        lagging.start(&hub, 1, true);
+        assert!(!stalls.has_changed().unwrap());
+        for is_reported in [true, false] {
+            steps(&mut StepSize::new(), &hub, true, Duration::ZERO).await;
+            assert_eq!(stalls.borrow_and_update().has_changed(), is_reported);
+        }
     }
 }

@@ -22,7 +22,7 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 
 use super::service::ResponseStream;
-use super::stall;
+use super::stall::{self, HasReservation};
 use crate::client::Member;
 use crate::client::kv::large::{GRPC_HEADER_BYTES, check_size};
 use crate::coop;
@@ -37,11 +37,11 @@ const PREV_KV_TAG: u32 = 3;
 
 /// Response extension with the stream's messages.
 #[derive(Clone)]
-struct Unencoded(Arc<Mutex<Option<ResponseStream>>>);
+struct Unencoded(Arc<Mutex<Option<ResponseStream>>>, HasReservation);
 
 /// Returns a response whose messages tonic encodes, unless [`stream_body`] takes them first.
-pub(super) fn respond(responses: ResponseStream) -> Response<ResponseStream> {
-    let unencoded = Unencoded(Arc::new(Mutex::new(Some(responses))));
+pub(super) fn respond(has_reservation: HasReservation, responses: ResponseStream) -> Response<ResponseStream> {
+    let unencoded = Unencoded(Arc::new(Mutex::new(Some(responses))), has_reservation);
     let lazy = stream::iter([unencoded.clone()]).flat_map(|unencoded| stream::iter(unencoded.0.lock().take()));
     let mut response = Response::new(lazy.flatten().boxed());
     response.extensions_mut().insert(unencoded);
@@ -50,9 +50,10 @@ pub(super) fn respond(responses: ResponseStream) -> Response<ResponseStream> {
 
 /// Replaces tonic's body, if the response opens a watch stream.
 pub fn stream_body(mut response: http::Response<Body>, member: &Member) -> http::Response<Body> {
-    if let Some(Unencoded(responses)) = response.extensions_mut().remove() {
+    if let Some(Unencoded(responses, has_reservation)) = response.extensions_mut().remove() {
         let body = Body::new(Frames { responses: responses.lock().take(), ..Frames::default() });
-        *response.body_mut() = stall::end_if_unread(body, member.store().watch().stalls(), member.memory().clone());
+        *response.body_mut() =
+            stall::end_if_unread(body, has_reservation, member.store().watch().stalls(), member.memory().clone());
     }
     response
 }

@@ -161,7 +161,7 @@ impl Watch for Service {
         let send_timer = SendTimer::new(self.metrics.clone());
         let caller = StreamContext { metadata, extensions, client: OnceLock::new(), user: OnceLock::new() };
         let session = Session::new(shared, caller, cursor, requests, Box::pin(end), send_timer);
-        Ok(body::respond(session.into_stream()))
+        Ok(body::respond(session.has_reservation.clone(), session.into_stream()))
     }
 }
 

@@ -21,6 +21,7 @@ use tonic::{Code, Status, Streaming};
 use super::progress::Progress;
 use super::send_timer::SendTimer;
 use super::service::{ResponseStream, Shared};
+use super::stall::HasReservation;
 use super::{Admitted, StreamContext, responses};
 use crate::client::decode_error;
 use crate::coop::Pause;
@@ -51,6 +52,7 @@ pub(super) struct Session {
     /// Whether other tasks run before the stream goes on. Its work can be large even if its responses are small.
     should_yield: bool,
     send_timer: SendTimer,
+    pub(super) has_reservation: HasReservation,
 }
 
 impl Session {
@@ -75,6 +77,7 @@ impl Session {
             is_within_revision: false,
             should_yield: false,
             send_timer,
+            has_reservation: HasReservation::default(),
         }
     }
 
@@ -139,11 +142,14 @@ impl Session {
     }
 
     async fn advance(&mut self) -> Result<Vec<WatchBatch>, Status> {
+        // A waiting step gets its reservation even if the connection no longer polls it.
+        self.has_reservation.set(true);
         let batches = tokio::select! {
             biased;
             status = &mut self.end => return Err(status),
             batches = self.cursor.advance() => batches,
         };
+        self.has_reservation.set(self.cursor.has_reservation());
         batches.map_err(|error| {
             tracing::error!(
                 error = &error as &dyn std::error::Error,

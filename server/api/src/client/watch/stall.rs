@@ -1,8 +1,10 @@
-//! Ends a watch stream whose client doesn't read, while other streams wait for memory. The client can resume.
+//! Ends a watch stream whose client doesn't read, while it holds memory that other streams need. The client can
+//! resume.
 //!
 //! This needs a task, because a connection doesn't poll the body of a stalled stream.
 
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -25,6 +27,17 @@ const MAX_STALL: Duration = Duration::from_secs(10);
 
 static WARNINGS: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
+/// Whether ending a stream would free a part of the budget. A slow client with large buffers looks like a stalled one,
+/// but its steps soon need no reservation.
+#[derive(Clone, Default)]
+pub struct HasReservation(Arc<AtomicBool>);
+
+impl HasReservation {
+    pub fn set(&self, has_reservation: bool) {
+        self.0.store(has_reservation, Ordering::Relaxed);
+    }
+}
+
 struct Shared {
     body: Body,
     polls: u64,
@@ -37,18 +50,28 @@ struct Monitored {
     _task: AbortOnDropHandle<()>,
 }
 
-pub fn end_if_unread(body: Body, stalls: watch::Receiver<()>, memory: Arc<Memory>) -> Body {
+pub fn end_if_unread(
+    body: Body,
+    has_reservation: HasReservation,
+    stalls: watch::Receiver<()>,
+    memory: Arc<Memory>,
+) -> Body {
     let shared = Arc::new(Mutex::new(Shared { body, polls: 0, is_sending: false }));
-    let _task = AbortOnDropHandle::new(tokio::spawn(monitor(shared.clone(), stalls, memory)));
+    let _task = AbortOnDropHandle::new(tokio::spawn(monitor(shared.clone(), has_reservation, stalls, memory)));
     Body::new(Monitored { shared, _task })
 }
 
-async fn monitor(shared: Arc<Mutex<Shared>>, mut stalls: watch::Receiver<()>, memory: Arc<Memory>) {
+async fn monitor(
+    shared: Arc<Mutex<Shared>>,
+    has_reservation: HasReservation,
+    mut stalls: watch::Receiver<()>,
+    memory: Arc<Memory>,
+) {
     while stalls.changed().await.is_ok() {
         let polls = shared.lock().polls;
         tokio::time::sleep(MAX_STALL).await;
         let mut shared = shared.lock();
-        if shared.is_sending && shared.polls == polls {
+        if shared.is_sending && shared.polls == polls && has_reservation.0.load(Ordering::Relaxed) {
             let mut trailers = HeaderMap::new();
             let trailers = status::stalled_client().add_header(&mut trailers).map(|()| trailers);
             shared.body = Body::new(Body::empty().with_trailers(std::future::ready(Some(trailers))));
@@ -81,21 +104,28 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_unread_stream_ends_when_queue_stalls() {
+    async fn only_unread_stream_with_a_reservation_ends_when_queue_stalls() {
         let stalls = watch::Sender::new(());
-        let [mut idle, mut unread, mut slow] = [0, 9, 9].map(|frames| {
-            let frames = stream::iter(0..frames).map(|_| Ok::<_, Status>(Frame::data(Bytes::new())));
-            let body = Body::new(StreamBody::new(frames.chain(stream::pending())));
-            let mut body = end_if_unread(body, stalls.subscribe(), Arc::default());
-            body.frame().now_or_never();
-            body
-        });
+        let [mut idle, mut unread, mut slow, mut small] =
+            [(0, true), (9, true), (9, true), (9, false)].map(|(frames, has_reservation)| {
+                let frames = stream::iter(0..frames).map(|_| Ok::<_, Status>(Frame::data(Bytes::new())));
+                let body = Body::new(StreamBody::new(frames.chain(stream::pending())));
+                let mut body = end_if_unread(
+                    body,
+                    HasReservation(Arc::new(has_reservation.into())),
+                    stalls.subscribe(),
+                    Arc::default(),
+                );
+                body.frame().now_or_never();
+                body
+            });
         tokio::time::sleep(9 * MAX_STALL).await;
         stalls.send_replace(());
         for _ in 0..5 {
             tokio::time::sleep(MAX_STALL / 2).await;
             assert!(slow.frame().await.unwrap().unwrap().is_data());
         }
+        assert!(small.frame().await.unwrap().unwrap().is_data());
         assert!(idle.frame().now_or_never().is_none());
         assert_eq!(unread.frame().await.unwrap().unwrap().into_trailers().unwrap()["grpc-status"], "14");
     }

@@ -145,6 +145,9 @@ mod tests {
                 assert_eq!(through, (known > 0).then_some(from + known - 1));
             }
             let pages = &mut *cache.0.lock();
+            // Otherwise `find` would have to look at all earlier pages, and a resume after many short watches would
+            // take quadratic time.
+            assert!(pages.by_query[&query].values().is_sorted_by(|one, next| one.through < next.through));
             pages.limit_bytes = 0;
             pages.shrink();
             assert!(pages.by_query.is_empty() && pages.bytes == 0);
