@@ -273,8 +273,17 @@ spec:
                           rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
                         - message: 'encryption: give either recipients or allowPlaintext'
                           rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
+                      scheduleName:
+                        description: |-
+                          Name of the cluster's EtcdBackupSchedule, whose store, key and identity are used. The cluster waits until it
+                          exists.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
                       store:
                         description: The store of the cluster's EtcdBackupSchedule. The cluster waits while it can't be read.
+                        nullable: true
                         properties:
                           azure:
                             description: Azure Blob Storage.
@@ -606,9 +615,10 @@ spec:
                             maxItems: 32
                             type: array
                         type: object
-                    required:
-                    - store
                     type: object
+                    x-kubernetes-validations:
+                    - message: 'bootstrap.auto: give either scheduleName or store'
+                      rule: has(self.scheduleName) != has(self.store)
                   join:
                     description: |-
                       Adopts a running cluster while it serves writes: the members join it, and the old members are removed when
@@ -907,10 +917,16 @@ spec:
                           rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
                         - message: 'encryption: give either recipients or allowPlaintext'
                           rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
+                      scheduleName:
+                        description: Name of an EtcdBackupSchedule in this namespace, whose store, key and identity are used.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
                       select:
                         description: |-
                           Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the last recorded state
-                          in `store`, or to the backup that `backupName` names.
+                          in the store, or to the backup that `backupName` names.
                         nullable: true
                         properties:
                           id:
@@ -1104,8 +1120,8 @@ spec:
                         default:
                           resources: {}
                         description: |-
-                          Settings of the container that downloads the data. With `backupName`, the service account, labels, annotations,
-                          variables and pull Secrets default to those of the EtcdBackup.
+                          Settings of the container that downloads the data. The service account, labels, annotations, variables and pull
+                          Secrets default to those of the named EtcdBackupSchedule or EtcdBackup.
                         properties:
                           annotations:
                             additionalProperties:
@@ -1289,8 +1305,8 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: give either backupName or store
-                      rule: has(self.backupName) != has(self.store)
+                    - message: give either scheduleName, backupName or store
+                      rule: '[has(self.scheduleName), has(self.backupName), has(self.store)].filter(given, given).size() == 1'
                     - message: 'snapshot is the name of a file in store: leave out backupName, select and encryption'
                       rule: '!has(self.snapshot) || (has(self.store) && !has(self.select) && !has(self.encryption))'
                     - message: 'select.id needs store: an EtcdBackup has its own id'

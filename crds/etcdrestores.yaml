@@ -113,10 +113,16 @@ spec:
                       rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
                     - message: 'encryption: give either recipients or allowPlaintext'
                       rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
+                  scheduleName:
+                    description: Name of an EtcdBackupSchedule in this namespace, whose store, key and identity are used.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
                   select:
                     description: |-
                       Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the last recorded state
-                      in `store`, or to the backup that `backupName` names.
+                      in the store, or to the backup that `backupName` names.
                     nullable: true
                     properties:
                       id:
@@ -310,8 +316,8 @@ spec:
                     default:
                       resources: {}
                     description: |-
-                      Settings of the container that downloads the data. With `backupName`, the service account, labels, annotations,
-                      variables and pull Secrets default to those of the EtcdBackup.
+                      Settings of the container that downloads the data. The service account, labels, annotations, variables and pull
+                      Secrets default to those of the named EtcdBackupSchedule or EtcdBackup.
                     properties:
                       annotations:
                         additionalProperties:
@@ -495,8 +501,8 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: give either backupName or store
-                  rule: has(self.backupName) != has(self.store)
+                - message: give either scheduleName, backupName or store
+                  rule: '[has(self.scheduleName), has(self.backupName), has(self.store)].filter(given, given).size() == 1'
                 - message: 'snapshot is the name of a file in store: leave out backupName, select and encryption'
                   rule: '!has(self.snapshot) || (has(self.store) && !has(self.select) && !has(self.encryption))'
                 - message: 'select.id needs store: an EtcdBackup has its own id'
@@ -584,10 +590,16 @@ spec:
                           rule: (has(self.recipients) && self.recipients.size() > 0) || has(self.identitySecret) || has(self.allowPlaintext)
                         - message: 'encryption: give either recipients or allowPlaintext'
                           rule: '!has(self.allowPlaintext) || !self.allowPlaintext || !has(self.recipients) || self.recipients.size() == 0'
+                      scheduleName:
+                        description: Name of an EtcdBackupSchedule in this namespace, whose store, key and identity are used.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
                       select:
                         description: |-
                           Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the last recorded state
-                          in `store`, or to the backup that `backupName` names.
+                          in the store, or to the backup that `backupName` names.
                         nullable: true
                         properties:
                           id:
@@ -781,8 +793,8 @@ spec:
                         default:
                           resources: {}
                         description: |-
-                          Settings of the container that downloads the data. With `backupName`, the service account, labels, annotations,
-                          variables and pull Secrets default to those of the EtcdBackup.
+                          Settings of the container that downloads the data. The service account, labels, annotations, variables and pull
+                          Secrets default to those of the named EtcdBackupSchedule or EtcdBackup.
                         properties:
                           annotations:
                             additionalProperties:
@@ -966,8 +978,8 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: give either backupName or store
-                      rule: has(self.backupName) != has(self.store)
+                    - message: give either scheduleName, backupName or store
+                      rule: '[has(self.scheduleName), has(self.backupName), has(self.store)].filter(given, given).size() == 1'
                     - message: 'snapshot is the name of a file in store: leave out backupName, select and encryption'
                       rule: '!has(self.snapshot) || (has(self.store) && !has(self.select) && !has(self.encryption))'
                     - message: 'select.id needs store: an EtcdBackup has its own id'

@@ -60,13 +60,12 @@ pub fn for_decision(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClus
         after.restored.as_ref().filter(|_| after.restored != before.restored)
     {
         let time = time.as_ref().map(|time| format!("{time}, ")).unwrap_or_default();
-        events.push(event(
-            EventType::Normal,
-            "Restored",
-            "Observe",
-            &format!("restored to {time}revision {revision}"),
-            None,
-        ));
+        let mut note = format!("restored to {time}revision {revision}");
+        // The Secret of the earlier CA was deleted with its EtcdCluster.
+        if before.cluster_id.is_none() && cluster.spec.tls.client.mode == crate::crd::tls::Mode::Auto {
+            note += "; the CA is new, so applications must reload their certificates";
+        }
+        events.push(event(EventType::Normal, "Restored", "Observe", &note, None));
     }
     events.extend(for_risks(cluster, &before, after));
     for member in &after.members {
@@ -259,7 +258,12 @@ mod tests {
         restored.restored = serde_json::from_value(report).unwrap();
         let mut before = cluster(Phase::Running, None);
         let notes = for_decision(&before, &healthy(), &restored).into_iter().filter_map(|event| event.note);
-        assert_eq!(notes.collect::<Vec<_>>(), ["restored to 2026-11-28T05:00:00Z, revision 7"]);
+        assert_eq!(
+            notes.collect::<Vec<_>>(),
+            [
+                "restored to 2026-11-28T05:00:00Z, revision 7; the CA is new, so applications must reload their certificates"
+            ]
+        );
         before.status = Some(restored.clone());
         assert!(for_decision(&before, &healthy(), &restored).is_empty());
     }

@@ -10,7 +10,7 @@
 {{- with .Values.backupSchedule }}
 {{- $backups := pick . "store" "encryption" "worker" }}
 {{- $auto := ($spec.bootstrap).auto | default dict }}
-{{- if or (not $spec.bootstrap) (and $auto (deepEqual ($auto.store | default .store) .store)) }}
+{{- if or (not $spec.bootstrap) (and $auto (not $auto.scheduleName) (deepEqual ($auto.store | default .store) .store)) }}
 {{- range $key, $value := $auto }}
 {{- $_ := set $backups $key $value }}
 {{- end }}

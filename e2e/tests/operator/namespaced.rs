@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_e2e::kubernetes::operator_env::{start_kubernetes, start_with_crds};
 use quorate_e2e::kubernetes::{Image, Kubernetes, OperatorEnv, bucket};
 
-use crate::data::{backup, disaster, edits, join, migrate, pvc_deletion, takeover};
+use crate::data::{backup, disaster, edits, join, migrate, pvc_deletion, takeover, timelines};
 use crate::install::updates;
 use crate::support::namespace::Namespace;
 use crate::support::{scenario, store};
@@ -93,6 +93,20 @@ async fn clusters_are_adopted_change_storage_and_return_from_their_manifests() {
         &kubernetes,
         "adoption" => join::statefulset_is_adopted_and_changes_storage_although_operator_is_killed,
         "disaster" => disaster::same_manifests_bring_cluster_back_from_pvcs_and_from_store,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn recoveries_use_the_best_data_and_need_only_the_name_of_a_schedule() {
+    let kubernetes = start_kubernetes(1, &bucket::IMAGES).await.unwrap();
+    store::start(&kubernetes).await;
+    in_namespaces!(
+        &kubernetes,
+        "disasters" => timelines::one_backup_survives_three_deletions_of_the_namespace,
+        "survivor" => timelines::survivor_is_compared_with_the_store,
+        "fail-back" => timelines::fail_back_waits_instead_of_starting_from_stale_pvcs,
+        "plugin" => timelines::plugin_lists_undoes_and_restores,
     )
     .await;
 }

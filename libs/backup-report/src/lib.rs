@@ -3,6 +3,7 @@
 //! The worker's image may be older or newer than the operator. So a new field must be optional, and unknown fields are
 //! ignored.
 
+pub mod comparison;
 pub mod shortage;
 
 use jiff::Timestamp;

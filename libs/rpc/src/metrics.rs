@@ -1,6 +1,7 @@
 //! Scrapes and parses metrics in Prometheus's text format.
 
 use http_body_util::{BodyExt, Limited};
+use quorate_format::position::Position;
 use quorate_format::short_error_chain;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
@@ -26,4 +27,10 @@ pub fn label<'a>(text: &'a str, name: &str, label: &str) -> Option<&'a str> {
     let prefix = format!("{name}{{{label}=\"");
     let (value, _) = text.lines().find_map(|line| line.strip_prefix(&prefix)?.split_once('"'))?;
     Some(value)
+}
+
+/// Returns the end of a Quorate member's Raft log.
+pub fn last_entry(text: &str) -> Option<Position> {
+    let part = |name: &str| value(text, &format!("quorate_server_last_entry_{name}")).map(|value| value as u64);
+    Some(Position::new(part("term")?, part("index")?))
 }

@@ -15,6 +15,7 @@ use crate::crd::v1alpha1::EtcdCluster;
 use crate::desired;
 use crate::kubernetes::is_owned_by;
 use crate::observe::cache::{self, Caches};
+use crate::observe::saved;
 use crate::observe::{EtcdState, Member, World};
 use crate::plan::membership::pods;
 use crate::plan::recovery::from_pvcs;
@@ -177,9 +178,13 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     if desired::requested_storage::needs_new_pvc(&world.cluster, volume) {
         wanted.remove(label::REQUESTED_STORAGE);
     }
+    if let Some(view) = world.etcd.view() {
+        wanted.insert(label::LINEAGE.to_owned(), saved::lineage(&world.cluster, view.cluster_id));
+    }
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
-    let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE, label::STARTED_FROM].iter().all(is_current)
-        && !volume.annotations().contains_key(label::SUPERSEDED);
+    let is_annotated =
+        [label::DATA_OF, label::REQUESTED_STORAGE, label::STARTED_FROM, label::LINEAGE].iter().all(is_current)
+            && !volume.annotations().contains_key(label::SUPERSEDED);
     if volume.owner_references() == owners && is_annotated {
         return Ok(());
     }

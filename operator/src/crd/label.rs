@@ -36,6 +36,12 @@ pub const STOPPED: &str = "quorate.io/stopped-for-its-volume";
 /// Annotation on members' PVCs: UID of the EtcdCluster or EtcdRestore that the data originates from. The retained PVC
 /// of a removed member doesn't have it.
 pub const DATA_OF: &str = "quorate.io/data-of";
+/// Annotation on members' PVCs: the name of their cluster in a backup store, as `CLUSTER_ID[.BRANCH]`.
+pub const LINEAGE: &str = "quorate.io/lineage";
+/// Annotation on EtcdBackupSchedules: starts a Job that lists the store in its log. The operator then removes it.
+pub const LIST: &str = "quorate.io/list";
+/// Label on Jobs that only read a store: name of their owner.
+pub const READS_FOR: &str = "quorate.io/reads-store-for";
 /// Annotation on members' PVCs: hash of the `bootstrap.restore` or `bootstrap.migrate` that their cluster started from.
 pub const STARTED_FROM: &str = "quorate.io/started-from";
 /// Annotation on the retained PVC of a member that was removed from its cluster.

@@ -91,7 +91,9 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
     }
     if member.spec.begins == Begins::Forming {
         annotations.insert(label::STATE.to_owned(), NEW.to_owned());
-        annotations.extend(auto_bootstrap_hash(cluster).map(|hash| (label::AUTO_BOOTSTRAP.to_owned(), hash)));
+        annotations.extend(
+            auto_bootstrap_hash(cluster, params.bootstrap_source).map(|hash| (label::AUTO_BOOTSTRAP.to_owned(), hash)),
+        );
     }
     // Add the bootstrap variables, such as `ETCD_INITIAL_CLUSTER`, after hashing the pod spec. They matter only at the
     // first start, so changing them must not restart the member.
@@ -127,8 +129,15 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -
 }
 
 /// Returns the value of the annotation [`label::AUTO_BOOTSTRAP`].
-pub fn auto_bootstrap_hash(cluster: &EtcdCluster) -> Option<String> {
-    Some(digest::short(serde_json::to_string(cluster.spec.auto_bootstrap()?).ok()?))
+pub fn auto_bootstrap_hash(cluster: &EtcdCluster, source: &BootstrapSource) -> Option<String> {
+    let auto = cluster.spec.auto_bootstrap()?;
+    let of_schedule = match source {
+        BootstrapSource::Backup(source) if auto.store.is_none() => {
+            Some((&source.store, &source.encryption, &source.worker))
+        }
+        _ => None,
+    };
+    Some(digest::short(serde_json::to_string(&(auto, of_schedule)).ok()?))
 }
 
 /// Adds the init container that runs `revert`. It isn't part of the pod hash, so no member restarts to get rid of it.

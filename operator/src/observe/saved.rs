@@ -80,6 +80,14 @@ pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
     }
 }
 
+/// Returns the value of the annotation [`label::LINEAGE`].
+pub fn lineage(cluster: &EtcdCluster, cluster_id: u64) -> String {
+    match SavedState::from_annotation(cluster).and_then(|saved| saved.branch) {
+        Some(branch) => format!("{cluster_id:x}.{branch}"),
+        None => format!("{cluster_id:x}"),
+    }
+}
+
 pub fn new_branch(resource: &impl Resource) -> String {
     name::short_uid(resource)
 }

@@ -9,7 +9,7 @@ use super::{Member, named};
 use crate::crd::bootstrap::Migrate;
 use crate::crd::member::Begins;
 use crate::crd::store::{Encryption, Store};
-use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdRestore, Origin};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, Origin};
 use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource, SourceEtcd};
 
 /// Returns the source of the first member's data. The source is needed only until the first member has served; after
@@ -48,6 +48,8 @@ pub async fn resolve(
                 None => BootstrapSource::Backup(Box::new(source)),
             }
         }
+        // The manifests may be applied in any order.
+        Err(unavailable) if auto.is_some() => BootstrapSource::Missing(MissingSource::pending(unavailable.why)),
         Err(unavailable) => BootstrapSource::Missing(unavailable),
     })
 }
@@ -62,18 +64,23 @@ pub async fn etcd(client: &Client, namespace: &str, migrate: &Migrate) -> kube::
     Ok(SourceEtcd { spec: migrate.clone(), has_only_ca })
 }
 
-/// Returns the EtcdBackup that `origin` names. Once an EtcdRestore has started, returns the copy in its status, because
-/// schedules and users may delete the EtcdBackup.
+/// Returns the EtcdBackup that `origin` names, or one with the settings of the schedule that it names. Once an
+/// EtcdRestore has started, returns the copy in its status, because schedules and users may delete the original.
 pub async fn find_backup(
     client: &Client,
     namespace: &str,
     origin: &Origin,
     restore: Option<&EtcdRestore>,
 ) -> kube::Result<Option<EtcdBackup>> {
-    let Some(name) = &origin.backup_name else { return Ok(None) };
     if let Some(stored) = restore.and_then(origin::saved_backup) {
         return Ok(Some(stored));
     }
+    if let Some(name) = &origin.schedule_name {
+        let schedules: Api<Decoded<EtcdBackupSchedule>> = Api::namespaced(client.clone(), namespace);
+        let found = named::get(&schedules, name).await?.and_then(|schedule| schedule.0.ok());
+        return Ok(found.map(|schedule| EtcdBackup::new(name, origin::backup_spec(&schedule))));
+    }
+    let Some(name) = &origin.backup_name else { return Ok(None) };
     let backups: Api<Decoded<EtcdBackup>> = Api::namespaced(client.clone(), namespace);
     let found = named::get(&backups, name).await?;
     Ok(found.and_then(|backup| backup.0.ok()))

@@ -61,6 +61,8 @@ pub struct World {
     pub platform: Platform,
     /// Data that the first member starts from.
     pub bootstrap_source: BootstrapSource,
+    /// The Job that compares retained PVCs or a survivor with the store, if a recovery needs it.
+    pub comparison: Option<super::job::JobOutcome>,
     pub certificates: Certificates,
     /// Random name for a new member. No existing member has it.
     pub new_member_name: String,

@@ -12,8 +12,8 @@ use rand::seq::IndexedRandom;
 use serde_json::json;
 
 use super::{
-    Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, join,
-    migration, policy, refetch, saved, user, write_cluster_status,
+    Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, comparison,
+    join, migration, policy, refetch, saved, user, write_cluster_status,
 };
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, cert_manager, rotation};
@@ -331,7 +331,11 @@ async fn observe(
         certificates,
         auth: None,
         policy_ready: None,
+        comparison: None,
     };
+    if bypass_cache {
+        world.comparison = comparison::run(&world, context).await?;
+    }
     let decision = context.update_gate.plan(&mut world, bypass_cache);
     Ok(Observation { world, connections, passwords, decision })
 }

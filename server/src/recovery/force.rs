@@ -3,7 +3,7 @@
 //! A new membership entry removes all other members. Uncommitted entries are kept: a quorum may have acknowledged them,
 //! and no peer is left to tell. So a write that seemed to fail may still take effect.
 //!
-//! If the removed members include voters, a second entry begins a timeline at a much higher revision.
+//! Another entry begins a timeline. If the removed members include voters, it does so at a much higher revision.
 //!
 //! In a mixed cluster, the membership entry is also the finalize entry.
 //!
@@ -27,6 +27,9 @@ use tokio::time::Instant;
 
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{ListedMember, PeerHttpClient, parse_urls};
+
+/// The term of a restored member, until its first election.
+const RESTORED_TERM: u64 = 1;
 
 /// The state of `--force-new-cluster`. A start uses the flag up if it applies it, refuses it because peers are
 /// running, or has no data. So does a restore for several members.
@@ -183,9 +186,13 @@ async fn force_new_cluster(
     // Write the new membership in a new term, so that it can't share its term and index with a different entry on a
     // former peer. Take the higher of two terms, because after a crash the last entry may be newer than the hard state.
     let state = wal.state().unwrap_or_default();
-    let term = state.term.max(wal.last().term) + 1;
+    let last_term = state.term.max(wal.last().term);
+    let term = last_term + 1;
     let state = HardState { term, vote: member_id, commit: state.commit, vote_committed: false };
     save_state(wal, state).await?;
+    // Without a readable membership, there may have been any number of them.
+    let drops_voters = members.is_empty() || members.iter().any(|member| member.id != member_id && !member.is_learner);
+    let mut payloads = Vec::new();
     if !finalizes && matches!(members, [only] if only.id == member_id && !only.is_learner) {
         tracing::info!("--force-new-cluster: this member is already the only one");
     } else {
@@ -193,19 +200,7 @@ async fn force_new_cluster(
         let data =
             consensus::membership_entry(vec![(member_id, own.map_or(peer_urls, |own| own.peer_urls.clone()), false)])?;
         mark!("recovery: forced cluster removes the other members");
-        let position = Position::new(term, wal.last().index + 1);
-        let mut entries = vec![wal::Entry { kind: EntryKind::ConfChangeV2, position, data }];
-        // Without a readable membership, there may have been any number of them.
-        let drops_voters =
-            members.is_empty() || members.iter().any(|member| member.id != member_id && !member.is_learner);
-        if drops_voters {
-            let data = ForcedRecovery { cluster_id, nonce: rand::random() }.to_entry();
-            let position = Position::new(term, position.index + 1);
-            entries.push(wal::Entry { kind: EntryKind::Normal, position, data });
-        }
-        let (done, written) = completion();
-        wal.append(entries, done).await?;
-        written.await.map_err(Error::Force)?;
+        payloads.push((EntryKind::ConfChangeV2, data));
         let removed = members.iter().filter(|member| member.id != member_id).map(|member| format!("{:x}", member.id));
         tracing::warn!(
             local_member_id = format!("{member_id:x}"),
@@ -213,6 +208,18 @@ async fn force_new_cluster(
             bumps_revision = drops_voters,
             "--force-new-cluster: this member is now the only one; the removed members stop when they reach it"
         );
+    }
+    // Many procedures for etcd force a member right after its restore, which has begun a timeline already.
+    if drops_voters || last_term > RESTORED_TERM {
+        let forced = ForcedRecovery { cluster_id, nonce: rand::random(), keeps_revision: !drops_voters };
+        payloads.push((EntryKind::Normal, forced.to_entry()));
+    }
+    let entry = |(index, (kind, data))| wal::Entry { kind, position: Position::new(term, index), data };
+    let entries = Vec::from_iter((wal.last().index + 1..).zip(payloads).map(entry));
+    if !entries.is_empty() {
+        let (done, written) = completion();
+        wal.append(entries, done).await?;
+        written.await.map_err(Error::Force)?;
     }
     // Commit the entries now. Startup applies them before serving peers, so removed members are rejected from their first
     // RPC.

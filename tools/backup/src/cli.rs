@@ -13,8 +13,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::command::changes::Changes;
+use crate::command::compare::Compare;
 use crate::command::copy::Copy;
-use crate::command::export::Export;
+use crate::command::export::{Export, replaced_warning};
 use crate::command::flags::{MemberArguments, StoreAccess};
 use crate::command::list;
 use crate::command::mirror::Mirror;
@@ -53,6 +54,8 @@ enum Command {
     List(list::List),
     /// Verifies a backup by reading all of it; writes nothing
     Verify(Verify),
+    /// Tells whether a surviving member or the store has more data; needs no quorum, and writes nothing
+    Compare(Compare),
     /// Deletes old backups that --keep-last and --keep-for don't keep
     Prune(Prune),
     /// Deletes one backup
@@ -168,6 +171,7 @@ async fn run(command: Command, stop: CancellationToken) -> Result<Value, Failure
         // The other commands can be cancelled at any point: the next run cleans up after them.
         Command::List(command) => stop.run_until_cancelled(list::run(command)).await,
         Command::Verify(verify) => stop.run_until_cancelled(verify.run()).await,
+        Command::Compare(compare) => stop.run_until_cancelled(compare.run()).await,
         Command::Prune(prune) => stop.run_until_cancelled(prune.run()).await,
         Command::Delete(delete) => stop.run_until_cancelled(delete.run()).await,
         Command::Export(command) => stop.run_until_cancelled(run_export(command)).await,
@@ -188,7 +192,11 @@ async fn run_export(command: FromStore<Export>) -> Result<Value, Failure> {
     let SelectedBackup { manifest, warning } = restore::choose(&store, &keys, &choice).await?;
     command.run(&*store, &manifest, &keys).await.map_err(|error| Failure::new(error.reason(), &error))?;
     let mut report = json!({"exported": manifest.report()});
-    if let Some(warning) = warning {
+    let replaced = match choice == restore::BackupSelector::default() {
+        true => replaced_warning(&store, &keys, &manifest).await,
+        false => None,
+    };
+    if let Some(warning) = warning.into_iter().chain(replaced).reduce(|one, two| one + "; " + &two) {
         report["warning"] = json!(warning);
     }
     Ok(report)

@@ -12,7 +12,7 @@ use quorate_format::secret;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
-use quorate_rpc::{Call, Connection};
+use quorate_rpc::{Call, Connection, metrics};
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
@@ -30,6 +30,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// A watch fragment has about 2 MiB, unless a single value is larger. A list of leases takes 11 bytes per lease.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 const VERSION_BYTES_MAX: usize = 4096;
+const METRICS_BYTES_MAX: usize = 16 << 20;
 /// Even a throttled volume is faster than this.
 const MIN_READ_BYTES_PER_SECOND: u64 = 10 << 20;
 /// Hint appended to authentication and permission errors.
@@ -186,6 +187,11 @@ impl ClusterAccess {
         let body = dial.with_http1().get(&address, "/version").await.ok()?.into_body();
         let json = axum::body::to_bytes(axum::body::Body::new(body), VERSION_BYTES_MAX).await.ok()?;
         Some(serde_json::from_slice::<serde_json::Value>(&json).ok()?.get("etcdcluster")?.as_str()?.to_owned())
+    }
+
+    pub async fn metrics(&self, endpoint: &str) -> Option<String> {
+        let (dial, address) = self.dialer(endpoint).ok()?;
+        metrics::scrape(&dial.with_http1(), &address, METRICS_BYTES_MAX).await.ok()
     }
 
     fn dialer(&self, endpoint: &str) -> Result<(Dialer, Address), Error> {

@@ -3,7 +3,7 @@
 //! - [`cli`] and [`command`]: the CLI. [`report`]: its JSON result. [`progress`]: progress logging.
 //! - [`mod@take`]: uploads and verifies a member's snapshot. [`contents`] and [`live_rows`] compute its KV hash.
 //! - [`manifest`]: a backup's metadata, written last to commit it. [`layout`]: object names.
-//! - [`catalogue`]: lists and deletes backups. [`retention`]: the retention policy.
+//! - [`catalogue`]: lists and deletes backups. [`pruning`]: deletes those that [`retention`] doesn't keep.
 //! - [`store`]: object store access. [`codec`]: compression and encryption. [`transfer`]: upload and download.
 //! - [`encryption`]: keeps plaintext out of an encrypted store.
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
@@ -30,6 +30,7 @@ pub mod mirror;
 pub mod monitor;
 pub mod pages;
 pub mod progress;
+pub mod pruning;
 pub mod record;
 pub mod report;
 pub mod restore;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 
 /// Inspects and operates etcd clusters on Kubernetes.
 #[derive(Parser, Clone, Debug)]
@@ -96,6 +96,43 @@ pub enum Command {
         #[command(flatten)]
         wait_flags: WaitFlags,
     },
+    /// Lists the backups and recorded changes in the store of an EtcdBackupSchedule.
+    Backups {
+        name: String,
+        /// EtcdBackupSchedule whose store is listed. Needed only if the cluster has several.
+        #[arg(long, value_name = "NAME")]
+        schedule: Option<String>,
+        /// How long to wait for the list, such as 90s or 10m.
+        #[arg(long, default_value = "10m")]
+        timeout: SignedDuration,
+    },
+    /// Replaces all data of a cluster with a state from its backups, by default the last one.
+    Restore {
+        name: String,
+        #[command(flatten)]
+        state: StateFlags,
+        /// Skips the confirmation prompt.
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        wait_flags: WaitFlags,
+    },
+    /// Brings the deleted keys of one prefix back while the cluster serves. Shows the differences first.
+    #[command(group(clap::ArgGroup::new("good").args(["time", "revision", "backup"]).multiple(true).required(true)))]
+    Undo {
+        name: String,
+        /// Prefix of the keys. No other key is changed.
+        #[arg(long)]
+        prefix: String,
+        #[command(flatten)]
+        state: StateFlags,
+        /// Skips the confirmation prompt.
+        #[arg(short, long)]
+        yes: bool,
+        /// How long to wait for the differences, and then for the writes.
+        #[arg(long, default_value = "10m")]
+        timeout: SignedDuration,
+    },
     /// Runs etcdctl in a member's pod, with the endpoints and certificates of the cluster.
     Ctl {
         name: String,
@@ -136,6 +173,23 @@ pub struct WaitFlags {
     /// Timeout for --wait, such as 90s or 10m.
     #[arg(long, default_value = "10m", requires = "wait")]
     pub timeout: SignedDuration,
+}
+
+/// Flags that select a state in a backup store.
+#[derive(Args, Clone, Debug)]
+pub struct StateFlags {
+    /// EtcdBackupSchedule whose store is used. Needed only if the cluster has several.
+    #[arg(long, value_name = "NAME")]
+    pub schedule: Option<String>,
+    /// Uses the recorded state at this time, such as 2026-11-28T09:41:00Z.
+    #[arg(long)]
+    pub time: Option<Timestamp>,
+    /// Uses the recorded state at this revision.
+    #[arg(long, conflicts_with = "time", value_parser = clap::value_parser!(i64).range(1..))]
+    pub revision: Option<i64>,
+    /// Uses the backup with this ID in the store, as `backups` lists it.
+    #[arg(long, value_name = "ID")]
+    pub backup: Option<String>,
 }
 
 /// Flags that select log lines.

@@ -94,9 +94,13 @@ impl KubeClient {
 
     /// Changes the EtcdCluster resource by a merge patch.
     pub async fn patch(&self, name: &str, patch: Value) -> Result<EtcdCluster, Error> {
+        self.patch_object(name, patch).await
+    }
+
+    pub async fn patch_object<K: Kind>(&self, name: &str, patch: Value) -> Result<K, Error> {
         let parameters = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-        let patched = self.api::<EtcdCluster>().patch(name, &parameters, &Patch::Merge(patch)).await;
-        patched.map_err(|error| self.api_error::<EtcdCluster>("patch", error))
+        let patched = self.api::<K>().patch(name, &parameters, &Patch::Merge(patch)).await;
+        patched.map_err(|error| self.api_error::<K>("patch", error))
     }
 
     /// Creates an object in the namespace.

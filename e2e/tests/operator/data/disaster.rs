@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use crate::support::namespace::{Namespace, condition, resource, single_member_spec, text};
 use crate::support::writer::THINK_TIME;
 
-const CLUSTER: &str = "etcdclusters/sample";
+pub(super) const CLUSTER: &str = "etcdclusters/sample";
 const SCHEDULE: &str = "etcdbackupschedules/yearly";
-const RECORDING_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RECORDING_INTERVAL: Duration = Duration::from_secs(1);
 /// Each is an age recipient and its identity.
 const OLD_KEY: (&str, &str) = (
     "age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah",
@@ -38,7 +38,7 @@ async fn apply_manifests(env: &OperatorEnv, (recipient, identity): (&str, &str))
     }
 }
 
-async fn wait_until_protected(namespace: Namespace<'_>) -> Value {
+pub(super) async fn wait_until_protected(namespace: Namespace<'_>) -> Value {
     let cluster = namespace.ready(CLUSTER).await;
     let is_met = |schedule: &Value| {
         let backed_up = text(&schedule["status"]["lastSuccess"]["finished"]);
@@ -51,7 +51,7 @@ async fn wait_until_protected(namespace: Namespace<'_>) -> Value {
 }
 
 /// Deletes the namespace under a writer. Returns how many of its puts must have been recorded.
-async fn delete_under_writer(env: &OperatorEnv, prefix: &'static str) -> i64 {
+pub(super) async fn delete_under_writer(env: &OperatorEnv, prefix: &'static str) -> i64 {
     let (netns, dial) = (env.netns_runtime().unwrap(), env.dial("sample").await.unwrap());
     let (sender, mut acknowledged) = tokio::sync::watch::channel(Vec::new());
     let write = async move {
@@ -72,7 +72,7 @@ async fn delete_under_writer(env: &OperatorEnv, prefix: &'static str) -> i64 {
     i64::try_from(count).unwrap()
 }
 
-async fn count(env: &OperatorEnv, prefix: &'static str) -> i64 {
+pub(super) async fn count(env: &OperatorEnv, prefix: &'static str) -> i64 {
     let dial = env.dial("sample").await.unwrap();
     // This also waits for the Service's endpoint.
     Namespace::of(env).put("sample", "probe", "").await;

@@ -13,4 +13,5 @@ pub(crate) mod pvc_deletion;
 pub(crate) mod recreate;
 pub(crate) mod relocation;
 pub(crate) mod takeover;
+pub(crate) mod timelines;
 pub(crate) mod velero;

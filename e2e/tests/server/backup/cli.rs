@@ -25,6 +25,8 @@ pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Fixture {
     dir: TempDir,
     pub(super) cli: Ctl,
+    /// The environment that gives the commands another clock.
+    clock: Vec<(&'static str, &'static str)>,
 }
 
 impl Fixture {
@@ -32,7 +34,14 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("store")).unwrap();
         let cli = Ctl::new(binaries::backup().unwrap()).variable("TMPDIR", dir.path().to_str().unwrap());
-        Fixture { dir, cli }
+        Fixture { dir, cli, clock: Vec::new() }
+    }
+
+    /// Shifts the clock of all later commands by an offset of libfaketime, such as `-2d`.
+    pub(super) fn shift_clock(&mut self, offset: &'static str) {
+        // The loader expands `$LIB`. The times of files stay real, as those of an object store would.
+        let library = ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1");
+        self.clock = vec![library, ("FAKETIME", offset), ("DONT_FAKE_MONOTONIC", "1"), ("NO_FAKE_STAT", "1")];
     }
 
     /// Runs all later commands through `wrapper`, such as strace.
@@ -53,7 +62,8 @@ impl Fixture {
     }
 
     async fn run(&self, line: &str, code: i32) -> Value {
-        let output = self.cli.run(&self.args(line)).await.unwrap();
+        let cli = self.clock.iter().fold(self.cli.clone(), |cli, (name, value)| cli.variable(*name, *value));
+        let output = cli.run(&self.args(line)).await.unwrap();
         let Output { stdout, stderr, .. } = &output;
         assert_eq!(output.code, code, "{line}: {stdout}{stderr}");
         assert!(!stdout.contains("hush") && !stderr.contains("hush"), "{stdout}{stderr}");
@@ -80,7 +90,7 @@ impl Fixture {
 
     pub(super) fn start_recorder(&self, flags: &str) -> Process {
         let mut command = Command::new(binaries::backup().unwrap());
-        command.env_clear().args(self.args(&format!("record {flags}")));
+        command.env_clear().envs(self.clock.clone()).args(self.args(&format!("record {flags}")));
         Process::start("recorder", command, &self.path("recorder.log")).unwrap()
     }
 

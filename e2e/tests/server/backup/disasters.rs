@@ -1,5 +1,6 @@
-//! Random disasters. A seed draws writes, backups, outages of the recorder, wiped disks, clones and recoveries. After
-//! each restore, the data must be the last that was stored, at a revision above all that clients have seen.
+//! Random disasters. A seed draws writes, backups, outages of the recorder, wiped disks, clones, recoveries,
+//! fail-backs and wrong clocks. After each restore, the data must be the last that was stored, at a revision above all
+//! that clients have seen.
 //!
 //! `QUORATE_E2E_SEED=7` replays a run, and `QUORATE_E2E_ROUNDS=1000` makes it longer.
 
@@ -9,6 +10,7 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::cli::Fixture;
@@ -28,6 +30,8 @@ struct World {
     fixture: Fixture,
     /// Only member 0 runs. Member 1 joins before a forced recovery.
     cluster: Cluster,
+    /// The stopped cluster that the last restore has replaced.
+    replaced: Option<Cluster>,
     recorder: Option<Process>,
     timeline: String,
     live: State,
@@ -42,22 +46,31 @@ struct World {
 
 #[tokio::test]
 async fn every_restore_of_quorate_gives_the_last_stored_state() {
-    run(Flavour::Quorate).await;
+    run(Flavour::Quorate, &[]).await;
 }
 
 #[tokio::test]
 async fn every_restore_of_etcd_gives_the_last_stored_state() {
-    run(Flavour::Upstream).await;
+    run(Flavour::Upstream, &[]).await;
 }
 
-async fn run(flavour: Flavour) {
+#[tokio::test]
+#[ignore = "needs tools"]
+async fn every_restore_gives_the_last_stored_state_despite_wrong_clocks() {
+    let clocks = ["+0", "-2d", "+2d"];
+    tokio::join!(run(Flavour::Quorate, &clocks), run(Flavour::Upstream, &clocks));
+}
+
+/// Each round's commands get one of the `clocks`.
+async fn run(flavour: Flavour, clocks: &[&'static str]) {
     let seed = env_number("QUORATE_E2E_SEED", rand::random());
-    println!("QUORATE_E2E_SEED={seed}");
+    println!("{flavour:?}: QUORATE_E2E_SEED={seed}");
     let mut world = World {
         flavour,
         random: StdRng::seed_from_u64(seed),
         fixture: Fixture::new(),
         cluster: bootstrap(flavour).await,
+        replaced: None,
         recorder: None,
         timeline: String::new(),
         live: State { revision: 1, ..State::default() },
@@ -69,15 +82,18 @@ async fn run(flavour: Flavour) {
     world.back_up().await;
     for round in 0..env_number("QUORATE_E2E_ROUNDS", 12) {
         world.write(round).await;
-        let event = world.random.random_range(0..9);
-        println!("round {round}: event {event} on timeline {} at revision {}", world.timeline, world.live.revision);
+        let (event, clock) = (world.random.random_range(0..10), clocks.choose(&mut world.random));
+        clock.iter().for_each(|offset| world.fixture.shift_clock(offset));
+        let World { timeline, live: State { revision, .. }, .. } = &world;
+        println!("{flavour:?}, round {round}: event {event} with clock {clock:?} on timeline {timeline} at {revision}");
         match event {
             0 => world.back_up().await,
             1 if world.recorder.take().is_some() => {}
             1 | 2 => world.record().await,
-            3 => world.add_second_end().await,
+            3 => world.add_second_end(round).await,
             4 if flavour == Flavour::Quorate => world.force().await,
             5 => world.restore_earlier_state().await,
+            6 => world.fail_back().await,
             _ => world.restore_last_state().await,
         }
     }
@@ -104,10 +120,13 @@ impl World {
         }
     }
 
+    /// Returns the flag that a user needs only if the store has several live ends.
+    fn choice(&self) -> String {
+        if self.has_second_end { format!("--timeline={}", self.timeline) } else { String::new() }
+    }
+
     async fn await_recorder(&mut self) {
-        self.fixture
-            .wait_for_verify(&format!("--timeline={} --at-revision={}", self.timeline, self.live.revision))
-            .await;
+        self.fixture.wait_for_verify(&format!("{} --at-revision={}", self.choice(), self.live.revision)).await;
         self.stored.push(self.live.clone());
     }
 
@@ -123,22 +142,37 @@ impl World {
     async fn back_up(&mut self) {
         let take = format!("take --keep-last={} {}", self.random.random_range(1..3), endpoints(&self.cluster));
         let report = self.fixture.succeeds(&take).await;
-        assert_eq!(report["liveTimelines"] != 1, self.has_second_end, "{report}");
-        report["backup"]["timeline"].as_str().unwrap().clone_into(&mut self.timeline);
+        assert_eq!(report["liveTimelines"].as_u64() > Some(1), self.has_second_end, "{report}");
+        report["backup"]["timeline"].as_str().unwrap_or_default().clone_into(&mut self.timeline);
         self.stored = vec![self.live.clone()];
     }
 
     /// Backs up a clone or a cluster that has started empty, while this one goes on.
-    async fn add_second_end(&mut self) {
+    async fn add_second_end(&mut self, round: u64) {
         let is_clone = self.random.random();
         let other = match is_clone {
-            true => self.restore(&format!("--timeline={}", self.timeline)).await.0,
+            true => self.restore(&self.choice()).await.0,
             false => bootstrap(self.flavour).await,
         };
         let report = self.fixture.succeeds(&format!("take --keep-last=1 {}", endpoints(&other))).await;
         self.unrelated_backups.extend(report["backup"]["id"].as_str().filter(|_| !is_clone).map(str::to_owned));
         self.has_second_end = true;
+        self.write(round).await;
         self.back_up().await;
+    }
+
+    /// Starts the replaced cluster from its old disk. A user who ignores the comparison gets a second end.
+    async fn fail_back(&mut self) {
+        let Some(mut old) = self.replaced.take() else { return };
+        old.launch(0).unwrap();
+        old.member(0).ready().await.unwrap();
+        let compared = self.fixture.succeeds(&format!("compare {}", endpoints(&old))).await;
+        assert_eq!(compared["compared"]["best"], "store", "{compared}");
+        if self.random.random() {
+            write(&mut old.members()[0].client().await.unwrap(), "stale=1").await;
+            self.fixture.succeeds(&format!("take --keep-last=1 {}", endpoints(&old))).await;
+            self.has_second_end = true;
+        }
     }
 
     /// Loses the quorum with a second member, and goes on without it.
@@ -162,21 +196,21 @@ impl World {
 
     async fn restore_earlier_state(&mut self) {
         let state = self.stored[self.random.random_range(0..self.stored.len())].clone();
-        self.recover(&format!("--timeline={} --at-revision={}", self.timeline, state.revision), state).await;
+        self.recover(&format!("{} --at-revision={}", self.choice(), state.revision), state).await;
     }
 
     async fn restore_last_state(&mut self) {
-        let choice = if self.has_second_end { format!("--timeline={}", self.timeline) } else { String::new() };
         if self.has_second_end {
             assert!(self.fixture.fails("verify --latest", "BackupAmbiguous").await.contains("--timeline"));
         }
-        self.recover(&choice, self.stored.last().unwrap().clone()).await;
+        self.recover(&self.choice(), self.stored.last().unwrap().clone()).await;
     }
 
     async fn recover(&mut self, choice: &str, expected: State) {
         self.recorder = None;
         self.cluster.kill_all().unwrap();
-        (self.cluster, self.timeline) = self.restore(choice).await;
+        let (restored, timeline) = self.restore(choice).await;
+        (self.replaced, self.timeline) = (Some(std::mem::replace(&mut self.cluster, restored)), timeline);
         self.check_recovered(expected).await;
         if self.random.random_bool(0.2) { self.back_up().await } else { self.record().await }
     }

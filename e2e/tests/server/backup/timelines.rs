@@ -4,6 +4,7 @@ use etcd_client::WatchOptions;
 use jiff::Timestamp;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
+use quorate_e2e::port::Port;
 use quorate_e2e::wait::{self, Check};
 use serde_json::Value;
 
@@ -19,6 +20,20 @@ async fn restore(fixture: &Fixture, flags: &str) -> (Cluster, String) {
 
 async fn revision(cluster: &Cluster) -> i64 {
     cluster.members()[0].status().await.unwrap().header().unwrap().revision()
+}
+
+/// Starts the member `at` alone, and compares it with the store. Without a quorum, it serves only its metrics.
+async fn compare_alone(fixture: &Fixture, cluster: &mut Cluster, at: usize) -> Value {
+    let port = Port::reserve().unwrap();
+    cluster.member(at).flag(format!("--listen-metrics-urls={}", port.url()));
+    cluster.launch(at).unwrap();
+    let dead = cluster.members()[1].client_url();
+    cluster.member(at).running().unwrap().wait_for_log("serving metrics").await.unwrap();
+    let mut report = fixture.succeeds(&format!("compare --endpoints={dead},{}", port.url())).await;
+    cluster.member(at).kill().unwrap();
+    cluster.member(at).flag("--listen-metrics-urls=");
+    assert!(report["compared"]["endpoint"] == port.url() && report["warning"].is_string(), "{report}");
+    report["compared"]["best"].take()
 }
 
 async fn survive_three_disasters_on_one_backup(flavour: Flavour) {
@@ -77,6 +92,7 @@ async fn restore_follows_a_point_in_time_recovery_and_still_reaches_the_abandone
     let (restored, _) = restore(&fixture, &format!("--at-revision={good}")).await;
     let seen = record(&fixture, &restored, "later=1").await;
     assert_eq!(restore(&fixture, "").await.1, "good=1 later=1");
+    assert!(fixture.succeeds("export --output=@/exported").await["warning"].to_string().contains("has replaced"));
     let (abandoned, contents) = restore(&fixture, &format!("--at-revision={bad}")).await;
     assert_eq!(contents, "bad=1 good=1");
     assert!(revision(&abandoned).await > seen);
@@ -96,6 +112,8 @@ async fn forced_recovery_reuses_no_revision_and_needs_no_new_backup() {
     for at in [1, 2] {
         cluster.member(at).kill().unwrap();
     }
+    assert_eq!(compare_alone(&fixture, &mut cluster, 0).await, "store");
+    assert_eq!(compare_alone(&fixture, &mut cluster, 2).await, "member");
     cluster.member(0).flag("--force-new-cluster");
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
@@ -112,6 +130,65 @@ async fn forced_recovery_reuses_no_revision_and_needs_no_new_backup() {
     fixture.succeeds(&format!("undo --prefix=common --at-revision={last} --yes {}", endpoints(&cluster))).await;
     assert_eq!(fixture.succeeds(&take).await["liveTimelines"], 1);
     assert_eq!(restore(&fixture, "").await.1, "common=1 new=1");
+}
+
+/// The copy has a write that the recorder has missed, or lacks one that it has stored.
+#[tokio::test]
+async fn forced_copy_of_a_single_member_keeps_its_revision_and_begins_a_timeline() {
+    for is_copy_ahead in [false, true] {
+        let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+        fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+        let mut last = record(&fixture, &cluster, "a=1").await;
+        if is_copy_ahead {
+            last = write(&mut cluster.client().await.unwrap(), "a=2").await;
+        }
+        let (dir, copy) = (cluster.members()[0].data_dir(), cluster.dir().join("copy"));
+        cluster.member(0).terminate().await.unwrap();
+        assert!(std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status().unwrap().success());
+        if !is_copy_ahead {
+            cluster.launch_all().await.unwrap();
+            record(&fixture, &cluster, "lost=1").await;
+            cluster.member(0).kill().unwrap();
+        }
+        std::fs::remove_dir_all(&dir).and_then(|()| std::fs::rename(&copy, &dir)).unwrap();
+        cluster.member(0).flag("--force-new-cluster");
+        cluster.launch_all().await.unwrap();
+        assert_eq!(revision(&cluster).await, last);
+        write(&mut cluster.client().await.unwrap(), "new=1").await;
+        record(&fixture, &cluster, "new=2").await;
+        assert_eq!(restore(&fixture, "").await.1, if is_copy_ahead { "a=2 new=2" } else { "a=1 new=2" });
+    }
+}
+
+#[tokio::test]
+async fn first_backup_of_a_timeline_keeps_the_changes_that_its_successor_needs() {
+    let (fixture, source) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&source))).await;
+    let (parent, _) = restore(&fixture, "").await;
+    record(&fixture, &parent, "a=1").await;
+    let (child, report) = start_with(&fixture, "restore").await;
+    record(&fixture, &child, "b=1").await;
+    fixture.succeeds(&format!("take {}", endpoints(&parent))).await;
+    let choice = format!("--timeline={}", report["restored"]["newClusterId"].as_str().unwrap());
+    assert_eq!(restore(&fixture, &choice).await.1, "a=1 b=1");
+}
+
+#[tokio::test]
+async fn undo_tells_a_wiped_cluster_from_the_one_before_it() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    write(&mut cluster.client().await.unwrap(), "key=old").await;
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    cluster.member(0).kill().unwrap();
+    std::fs::remove_dir_all(cluster.members()[0].data_dir()).unwrap();
+    cluster.launch_all().await.unwrap();
+    let undo = format!("undo --prefix=key --yes {}", endpoints(&cluster));
+    fixture.fails(&undo, "WrongCluster").await;
+    let mut client = cluster.client().await.unwrap();
+    write(&mut client, "key=new").await;
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    write(&mut client, "key").await;
+    fixture.succeeds(&undo).await;
+    assert_eq!(contents(&mut client).await, "key=new");
 }
 
 #[tokio::test]

@@ -40,7 +40,10 @@ async fn assert_has_keys(cluster: &mut Cluster, keys: &Path) -> Ctl {
     let wanted = read(keys);
     assert_eq!(found["kvs"], wanted["kvs"]);
     // A restore and a forced recovery add a billion.
-    assert_eq!(found["header"]["revision"].as_i64().unwrap() % 1_000_000_000, wanted["header"]["revision"]);
+    assert_eq!(
+        found["header"]["revision"].as_i64().unwrap() % 1_000_000_000,
+        wanted["header"]["revision"].as_i64().unwrap() % 1_000_000_000
+    );
     ctl
 }
 
@@ -144,12 +147,29 @@ async fn backups_of_earlier_releases_support_pitr() {
     }
 }
 
+/// The release wrote no origin, so only times and revisions show which cluster continues the other.
+#[tokio::test]
+async fn store_of_an_earlier_release_restores_its_successor() {
+    let with_successor = Vec::from_iter(samples().into_iter().filter(|sample| sample.join("successor.tgz").exists()));
+    assert!(!with_successor.is_empty());
+    for sample in with_successor {
+        let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+        unpack(&sample.join("successor.tgz"), cluster.dir());
+        restore(&cluster, &[format!("--store=file://{}", cluster.dir().join("backups").display())]);
+        assert_has_keys(&mut cluster, &sample.join("successor.json")).await;
+    }
+}
+
 /// Restores the data directory of the only member at the revision of the sample's keys.
 fn restore_backup(cluster: &Cluster, sample: &Path, flags: &[String]) {
-    let revision = read(&sample.join("keys.json"))["header"]["revision"].to_string();
+    let revision = &read(&sample.join("keys.json"))["header"]["revision"];
+    restore(cluster, &[flags, &[format!("--at-revision={revision}")]].concat());
+}
+
+fn restore(cluster: &Cluster, flags: &[String]) {
     let member = &cluster.members()[0];
     let mut restore = Command::new(binaries::backup().unwrap());
-    restore.arg("restore").args(flags).args(["--at-revision", &revision]).arg("--data-dir").arg(member.data_dir());
+    restore.arg("restore").args(flags).arg("--data-dir").arg(member.data_dir());
     restore.args(["--name", member.name(), "--initial-advertise-peer-urls", &member.peer_url()]);
     run(restore.args(["--initial-cluster", cluster.initial_cluster(), "--initial-cluster-token", "restored"]));
 }

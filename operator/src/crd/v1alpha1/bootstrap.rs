@@ -48,11 +48,19 @@ pub struct Bootstrap {
 
 /// The store from which a cluster returns if it has no PVCs.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[x_kube(validation = Rule::new("has(self.scheduleName) != has(self.store)").message("bootstrap.auto: give either scheduleName or store"))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct AutoBootstrap {
+    /// Name of the cluster's EtcdBackupSchedule, whose store, key and identity are used. The cluster waits until it
+    /// exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub schedule_name: Option<String>,
+
     /// The store of the cluster's EtcdBackupSchedule. The cluster waits while it can't be read.
-    pub store: Store,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<Store>,
 
     /// Key that decrypts the backups in `store`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,13 +80,18 @@ pub struct AutoBootstrap {
 /// Source of restored data.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[x_kube(
-    validation = Rule::new("has(self.backupName) != has(self.store)").message("give either backupName or store"),
+    validation = Rule::new("[has(self.scheduleName), has(self.backupName), has(self.store)].filter(given, given).size() == 1").message("give either scheduleName, backupName or store"),
     validation = Rule::new("!has(self.snapshot) || (has(self.store) && !has(self.select) && !has(self.encryption))").message("snapshot is the name of a file in store: leave out backupName, select and encryption"),
     validation = Rule::new("!has(self.backupName) || !has(self.select) || !has(self.select.id)").message("select.id needs store: an EtcdBackup has its own id")
 )]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Origin {
+    /// Name of an EtcdBackupSchedule in this namespace, whose store, key and identity are used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub schedule_name: Option<String>,
+
     /// Name of an EtcdBackup in this namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -94,7 +107,7 @@ pub struct Origin {
     pub encryption: Option<Encryption>,
 
     /// Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the last recorded state
-    /// in `store`, or to the backup that `backupName` names.
+    /// in the store, or to the backup that `backupName` names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<Selection>,
 
@@ -110,8 +123,8 @@ pub struct Origin {
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub bump_revision: i64,
 
-    /// Settings of the container that downloads the data. With `backupName`, the service account, labels, annotations,
-    /// variables and pull Secrets default to those of the EtcdBackup.
+    /// Settings of the container that downloads the data. The service account, labels, annotations, variables and pull
+    /// Secrets default to those of the named EtcdBackupSchedule or EtcdBackup.
     #[serde(default)]
     pub worker: Worker,
 }
@@ -148,11 +161,12 @@ pub struct Selection {
 
 impl AutoBootstrap {
     pub(crate) fn origin(&self) -> Origin {
-        let Self { store, encryption, worker, cluster_id: _ } = self.clone();
+        let Self { schedule_name, store, encryption, worker, cluster_id: _ } = self.clone();
         let select = Some(Selection { latest: Some(true), ..Selection::default() });
         Origin {
             backup_name: None,
-            store: Some(store),
+            schedule_name,
+            store,
             encryption,
             select,
             snapshot: None,

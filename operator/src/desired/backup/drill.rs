@@ -24,6 +24,7 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdClust
     let delete_all = Reclaim { on_delete: Policy::Delete, on_scale_down: Policy::Delete, on_replace: Policy::Delete };
     let origin = Origin {
         backup_name: Some(backup.to_owned()),
+        schedule_name: None,
         store: None,
         encryption: None,
         select: None,

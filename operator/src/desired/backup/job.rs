@@ -1,4 +1,4 @@
-//! Jobs that take, delete and fetch backups, and that bring a prefix back.
+//! Jobs that take, list, delete and fetch backups, and that bring a prefix back.
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
@@ -15,9 +15,10 @@ use crate::crd::label;
 use crate::crd::schedule::Retention;
 use crate::crd::store::Worker;
 use crate::crd::undo::{ExpiredLeases, LiveLeases, Newer, Undo};
-use crate::crd::v1alpha1::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, EtcdRestore};
 use crate::desired::auth::RootAccess;
 use crate::desired::{database, member, name, owned_by, pod};
+use crate::digest;
 
 /// How long a finished Job and its pods' logs are retained.
 const TTL_SECONDS: i32 = 24 * 3600;
@@ -158,6 +159,45 @@ pub fn fetch(
     let metadata = job_metadata(restore, fetch_job_name(&restore.name_any()), label::RESTORE);
     let pod = fetch::standalone_pod(pod::pod(cluster, member, &params), metadata.labels.clone().unwrap_or_default());
     job_from_pod(pod, metadata, FETCH_RETRIES, FETCH_DEADLINE_SECONDS)
+}
+
+/// Returns the Job that tells whether the store has more than the cluster `lineage`. Another `occasion` gives another
+/// Job.
+pub fn compare(cluster: &EtcdCluster, source: &RestoreSource, lineage: &str, occasion: &str, image: &str) -> Job {
+    let mut command = BackupCommand::new("compare");
+    let (cluster_id, branch) = lineage.split_once('.').map_or((lineage, None), |(id, branch)| (id, Some(branch)));
+    command.flag("stopped-cluster", cluster_id);
+    branch.iter().for_each(|branch| command.flag("branch", branch));
+    let hash = digest::short(format!("{:?} {source:?} {lineage} {occasion}", cluster.uid()));
+    read_store(command, source, cluster, job_name(&cluster.name_any(), &format!("compare-{hash}")), image)
+}
+
+/// `request` is the value of the annotation [`label::LIST`].
+pub fn list_job_name(schedule: &str, request: &str) -> String {
+    job_name(schedule, &format!("list-{}", digest::short(request)))
+}
+
+/// Returns the Job that lists a schedule's store in its log.
+pub fn list(schedule: &EtcdBackupSchedule, request: &str, image: &str) -> Job {
+    let (source, name) = (RestoreSource::from_schedule(schedule), list_job_name(&schedule.name_any(), request));
+    read_store(BackupCommand::new("list"), &source, schedule, name, image)
+}
+
+/// The Job has one pod. It is deleted soon after it ends, so that a failed or outdated result isn't final.
+fn read_store(
+    mut command: BackupCommand,
+    source: &RestoreSource,
+    owner: &impl Resource<DynamicType = ()>,
+    name: String,
+    image: &str,
+) -> Job {
+    const DEADLINE_SECONDS: i64 = 1800;
+    const TTL_SECONDS: i32 = 120;
+    source.add_store_args(&mut command);
+    command.switch("allow-missing-store");
+    let mut job = job(command, &source.worker, job_metadata(owner, name, label::READS_FOR), image, 0, DEADLINE_SECONDS);
+    job.spec.iter_mut().for_each(|spec| spec.ttl_seconds_after_finished = Some(TTL_SECONDS));
+    job
 }
 
 /// One of the two Jobs of an undo.

@@ -6,10 +6,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 
 use super::worker::{self, BackupCommand};
-use crate::crd::backup::Phase;
+use crate::crd::backup::{DeletionPolicy, Phase};
 use crate::crd::bootstrap::Migrate;
 use crate::crd::store::{Encryption, Store, Worker};
-use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupStatus, EtcdCluster, EtcdMember, EtcdRestore, Origin};
+use crate::crd::v1alpha1::{
+    EtcdBackup, EtcdBackupSchedule, EtcdBackupSpec, EtcdBackupStatus, EtcdCluster, EtcdMember, EtcdRestore, Origin,
+};
 use crate::desired::auth::{RootAccess, restores_with_auth};
 use crate::desired::database;
 use crate::desired::pod::{DATA_MOUNT, cluster_state_env};
@@ -111,8 +113,46 @@ pub fn saved_backup(restore: &EtcdRestore) -> Option<EtcdBackup> {
     serde_json::from_str(restore.status.as_ref()?.source.as_ref()?).ok()
 }
 
+/// Returns the settings of the backups that a schedule takes.
+pub fn backup_spec(schedule: &EtcdBackupSchedule) -> EtcdBackupSpec {
+    let spec = schedule.spec.clone();
+    EtcdBackupSpec {
+        cluster_name: spec.cluster_name,
+        store: spec.store,
+        compression: spec.compression,
+        encryption: spec.encryption,
+        worker: spec.worker,
+        deadline_seconds: spec.deadline_seconds,
+        retries: spec.retries,
+        deletion_policy: DeletionPolicy::Retain,
+    }
+}
+
 impl RestoreSource {
-    /// Returns the source that `origin` describes. `found` is the EtcdBackup that it names, if that exists.
+    /// Returns a schedule's store, for a Job that only reads it.
+    pub fn from_schedule(schedule: &EtcdBackupSchedule) -> Self {
+        let spec = schedule.spec.clone();
+        Self {
+            store: spec.store,
+            encryption: spec.encryption,
+            namespace: schedule.namespace().unwrap_or_default(),
+            cluster: spec.cluster_name,
+            id: None,
+            revision: None,
+            time: None,
+            is_latest: false,
+            cluster_id: None,
+            allows_empty: false,
+            snapshot: None,
+            bump_revision: 0,
+            bumped_before: None,
+            snapshot_bytes: None,
+            worker: spec.worker,
+        }
+    }
+
+    /// Returns the source that `origin` describes. `found` is the EtcdBackup that it names, or one with the settings of
+    /// the schedule that it names, if that exists.
     pub fn from_origin(
         origin: &Origin,
         cluster: &EtcdCluster,
@@ -143,9 +183,14 @@ impl RestoreSource {
                 return Err(MissingSource::not_found(why));
             }
             (None, _, Some(store)) => (store.clone(), origin.encryption.clone(), cluster.name_any(), select.id),
-            (None, _, None) => {
-                let why = "neither backupName nor store is given".to_owned();
-                return Err(MissingSource { why, timeout: Some(SignedDuration::ZERO) });
+            (None, Some(EtcdBackup { spec, .. }), None) => {
+                (spec.store.clone(), spec.encryption.clone(), spec.cluster_name.clone(), select.id)
+            }
+            (None, None, None) => {
+                let name = origin.schedule_name.as_deref().unwrap_or_default();
+                return Err(MissingSource::not_found(format!(
+                    "there is no EtcdBackupSchedule {name} in this namespace"
+                )));
             }
         };
         Ok(Self {

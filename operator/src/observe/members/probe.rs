@@ -96,10 +96,10 @@ pub async fn probe_cluster(
     (EtcdState::Available(view), connections)
 }
 
-/// Adds the end of each member's Raft log, by which disaster recovery chooses among several survivors.
+/// Adds the end of each member's Raft log, by which disaster recovery compares the survivors and the store.
 async fn add_last_entries(targets: &[MemberEndpoint], statuses: &mut BTreeMap<u64, EndpointStatus>) {
     let responds = |target: &&MemberEndpoint| statuses.values().any(|status| status.member == target.member);
-    let scrapes = targets.iter().filter(|_| statuses.len() > 1).filter(responds).map(scrape::status);
+    let scrapes = targets.iter().filter(responds).map(scrape::status);
     for (id, scraped) in join_all(scrapes).await.into_iter().flatten() {
         statuses.entry(id).and_modify(|status| status.last_entry = scraped.last_entry);
     }

@@ -6,7 +6,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_format::position::Position;
 use quorate_rpc::metrics;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
@@ -18,7 +17,7 @@ use crate::etcd_client::MemberEndpoint;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Returns the member's id, and a status with only `member`, `committed`, `last_entry` and `is_learner`.
+/// Returns the member's id, and a status with only its name, its role, and how far its log and its store reach.
 pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
     let address = SocketAddr::new(target.address, METRICS_PORT.try_into().ok()?);
     let address = Address::parse(&address.to_string(), false).ok()?;
@@ -29,10 +28,10 @@ pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
 
 fn parse(member: &str, text: &str) -> Option<(u64, EndpointStatus)> {
     let id = metrics::label(text, "etcd_server_id", "server_id")?;
-    let last =
-        |part: &str| metrics::value(text, &format!("quorate_server_last_entry_{part}")).map(|value| value as u64);
     let status = EndpointStatus {
-        last_entry: last("term").zip(last("index")).map(|(term, index)| Position::new(term, index)),
+        last_entry: metrics::last_entry(text),
+        revision: metrics::value(text, "etcd_debugging_mvcc_current_revision").unwrap_or_default() as i64,
+        applied: metrics::value(text, "etcd_server_proposals_applied_total").unwrap_or_default() as u64,
         member: member.to_owned(),
         committed: metrics::value(text, "etcd_server_proposals_committed_total")? as u64,
         is_learner: metrics::value(text, "etcd_server_is_learner")? > 0.0,
@@ -43,6 +42,8 @@ fn parse(member: &str, text: &str) -> Option<(u64, EndpointStatus)> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_format::position::Position;
+
     use super::*;
 
     #[test]

@@ -17,17 +17,24 @@ pub fn mismatch<'a>(cluster: &EtcdCluster, schedules: impl Iterator<Item = &'a E
     };
     let mut writers = schedules
         .filter(|one| one.metadata.namespace == cluster.metadata.namespace && one.spec.cluster_name == name)
-        .filter(|one| place(&one.spec.store) == place(&auto.store))
+        .filter(|one| match &auto.store {
+            Some(store) => place(&one.spec.store) == place(store),
+            None => auto.schedule_name == one.metadata.name,
+        })
         .peekable();
     if writers.peek().is_none() {
         return Some(format!(
-            "no schedule writes to bootstrap.auto.store of {name}, so a disaster would restore stale data or none; \
-             give both the same store"
+            "no schedule of {name} writes to the store of its bootstrap.auto, so a disaster would restore stale data or \
+             none; name the schedule there, or give both the same store"
         ));
     }
-    let has_identity = auto.encryption.as_ref().is_some_and(|one| one.identity_secret.is_some());
-    let is_encrypted = writers.any(|one| one.spec.encryption.as_ref().is_some_and(|one| !one.recipients.is_empty()));
-    (is_encrypted && !has_identity)
+    let lacks_identity = |schedule: &EtcdBackupSchedule| {
+        let written = schedule.spec.encryption.as_ref();
+        let read = auto.encryption.as_ref().or(written.filter(|_| auto.store.is_none()));
+        written.is_some_and(|one| !one.recipients.is_empty()) && read.is_none_or(|one| one.identity_secret.is_none())
+    };
+    writers
+        .any(lacks_identity)
         .then(|| format!("the backups are encrypted: set bootstrap.auto.encryption.identitySecret in {name}"))
 }
 

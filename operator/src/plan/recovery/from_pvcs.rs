@@ -8,6 +8,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 
+use super::comparison;
 use crate::crd::bootstrap::Volumes;
 use crate::crd::condition::Reason;
 use crate::crd::label;
@@ -75,7 +76,7 @@ fn names<'a>(pvcs: impl Iterator<Item = &'a PersistentVolumeClaim>) -> String {
     pvcs.map(ResourceExt::name_any).collect::<Vec<_>>().join(", ")
 }
 
-fn delete_command(world: &World) -> String {
+pub(super) fn delete_command(world: &World) -> String {
     let (namespace, name) = (world.cluster.namespace().unwrap_or_default(), world.cluster.name_any());
     format!("`kubectl delete pvc --namespace {namespace} --selector {}={name}`", label::CLUSTER)
 }
@@ -90,9 +91,17 @@ fn is_superseded(pvc: &PersistentVolumeClaim) -> bool {
     pvc.annotations().contains_key(label::SUPERSEDED)
 }
 
+/// Returns the PVCs that the cluster is about to start from.
+pub(super) fn chosen(world: &World) -> Vec<&PersistentVolumeClaim> {
+    pending_spec(world).and_then(|spec| select(world, spec).ok()).unwrap_or_default()
+}
+
 /// Creates the EtcdMember for the next retained PVC, or reports why that isn't possible.
 pub fn next(world: &World) -> Option<Decision> {
     let Some(spec) = pending_spec(world) else { return refuse_repeated_bootstrap(world) };
+    if let Some(held) = comparison::hold_pvcs(world) {
+        return Some(held);
+    }
     match select(world, spec) {
         Ok(pvcs) => {
             let member = pvcs.first()?.labels().get(label::MEMBER)?;
@@ -135,7 +144,7 @@ fn refuse_repeated_bootstrap(world: &World) -> Option<Decision> {
 /// Returns whether some PVCs still lack an EtcdMember. No member starts until all exist, or the operator would find
 /// unmanaged members in the member list.
 pub fn is_creating_members(world: &World) -> bool {
-    pending_spec(world).is_some_and(|spec| select(world, spec).is_ok_and(|pvcs| !pvcs.is_empty()))
+    !chosen(world).is_empty()
 }
 
 /// Returns the PVCs that have no EtcdMember yet. Fails if it is ambiguous which PVCs belong together.
@@ -298,6 +307,23 @@ mod tests {
         sim.scale(5);
         sim.converge();
         assert_eq!(sim.entries.len(), 5);
+    }
+
+    #[test]
+    fn auto_bootstrap_uses_pvcs_only_if_the_store_has_no_successor() {
+        let mut sim = Sim::converged(3);
+        for pvc in sim.pvcs.values_mut() {
+            pvc.annotations_mut().insert(label::LINEAGE.to_owned(), "c1".to_owned());
+        }
+        recreate_cluster(&mut sim, json!({"auto": {"scheduleName": "nightly"}}));
+        let mut world = sim.world();
+        for (best, is_used) in [(None, false), (Some("store"), false), (Some("unclear"), false), (Some("member"), true)]
+        {
+            world.comparison = best.and_then(|best| super::comparison::tests::compared(best, 1));
+            assert_eq!(crate::plan::next(&world).step.is_some(), is_used, "{best:?}");
+        }
+        recreate_cluster(&mut sim, json!({"volumes": {}}));
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
     }
 
     #[test]

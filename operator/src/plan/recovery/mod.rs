@@ -3,6 +3,7 @@
 //! - [`quorum_loss`]: recovers from permanent quorum loss, with the user's consent. [`advice`]: the status message until
 //!   then.
 //! - [`from_pvcs`]: bootstraps from a deleted cluster's PVCs.
+//! - [`comparison`]: holds both back while the store has more.
 //! - [`adopt`]: resumes after a restore from a Kubernetes backup.
 //! - [`migrate`]: migrates from another etcd cluster. [`join`]: adopts a running cluster.
 //! - [`restore`]: restores a backup in place. [`restore_request`]: the `EtcdRestore` that drives it.
@@ -10,6 +11,7 @@
 
 pub mod adopt;
 pub mod advice;
+pub mod comparison;
 pub mod from_pvcs;
 pub mod join;
 pub mod migrate;

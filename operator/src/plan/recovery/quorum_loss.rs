@@ -123,6 +123,9 @@ fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Deci
         };
         return Some(Summary::new(Phase::Unavailable, Reason::QuorumLost, message).waiting());
     };
+    if let Some(held) = super::comparison::hold_survivor(world, survivor, statuses) {
+        return Some(held);
+    }
     let name = survivor.name();
     let message = format!("{name} is the survivor, and will start a new cluster from its data");
     Some(recovering(message).with_step(Step::SelectSurvivor { member: name }))

@@ -34,12 +34,13 @@ fn would_restart_help(world: &World, member: &Member) -> bool {
     volume::needs_restart(member, world.now) || resize::has_failed(world, member) || has_stale_spec(world, member)
 }
 
-/// Returns whether `bootstrap.auto` was added or edited while the first member waits for its data.
+/// Returns whether `bootstrap.auto` or its schedule was edited while the first member waits for its data.
 fn has_stale_bootstrap(world: &World, member: &Member) -> bool {
     let pod = member.pod.as_ref().filter(|pod| !pod::is_terminating(pod) && world.cluster.formed_id().is_none());
     member.object.spec.begins == Begins::Forming
         && pod.is_some_and(|pod| {
-            pod.annotations().get(label::AUTO_BOOTSTRAP) != auto_bootstrap_hash(&world.cluster).as_ref()
+            pod.annotations().get(label::AUTO_BOOTSTRAP)
+                != auto_bootstrap_hash(&world.cluster, &world.bootstrap_source).as_ref()
         })
 }
 

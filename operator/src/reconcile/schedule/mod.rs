@@ -19,6 +19,7 @@ use super::{Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, backups_o
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster};
 use crate::crd::{condition, label};
 use crate::desired::backup::deployment;
+use crate::desired::backup::job;
 use crate::desired::backup::worker::{self, BackupCommand};
 use crate::desired::database;
 use crate::observe::{follower as observed, pod, secrets, source};
@@ -36,6 +37,10 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     let has_status = schedule.status.as_ref().is_some_and(|status| status.phase.is_some());
     if let Some(saved) = original_status(&schedule).filter(|_| !has_status) {
         write_and_save(&context, &schedule, schedule.status.as_ref(), &schedule::restored(saved)).await?;
+        return Ok(Action::requeue(STEP_DELAY));
+    }
+    if let Some(request) = schedule.annotations().get(label::LIST) {
+        start_listing(&schedule, request, &namespace, &context).await?;
         return Ok(Action::requeue(STEP_DELAY));
     }
     // The alert must also fire if every reconcile fails from here on.
@@ -86,21 +91,45 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     }
     let has_started = create.is_some();
     if let Some(backup) = create {
-        // Creation is idempotent, because the EtcdBackup's name contains its scheduled time. `AlreadyExists` means that
-        // an earlier reconcile created it but didn't get to update the schedule's status.
-        match backups.create(&PostParams::default(), &backup).await {
-            Ok(_) => {
-                let note = format!("EtcdBackup {} was created", backup.name_any());
-                let event = events::event(EventType::Normal, "BackupDue", "Schedule", &note, None);
-                context.events.publish_for(&schedule.object_ref(&()), vec![event]).await;
-            }
-            Err(kube::Error::Api(status)) if status.is_already_exists() => {}
-            Err(error) => return Err(error.into()),
-        }
+        start_backup(&schedule, &backup, &backups, &context).await?;
     }
     publish_warnings(&schedule, &status, &context).await;
     write_and_save(&context, &schedule, schedule.status.as_ref(), &status).await?;
     Ok(Action::requeue(if has_started { POLL_INTERVAL } else { wait }))
+}
+
+/// Creation is idempotent, because the EtcdBackup's name contains its scheduled time. `AlreadyExists` means that an
+/// earlier reconcile created it but didn't get to update the schedule's status.
+async fn start_backup(
+    schedule: &EtcdBackupSchedule,
+    backup: &EtcdBackup,
+    backups: &Api<EtcdBackup>,
+    context: &Context,
+) -> kube::Result<()> {
+    match backups.create(&PostParams::default(), backup).await {
+        Err(kube::Error::Api(status)) if status.is_already_exists() => return Ok(()),
+        created => created?,
+    };
+    let note = format!("EtcdBackup {} was created", backup.name_any());
+    let event = events::event(EventType::Normal, "BackupDue", "Schedule", &note, None);
+    context.events.publish_for(&schedule.object_ref(&()), vec![event]).await;
+    Ok(())
+}
+
+/// Removes the request even if Kubernetes refuses the Job, because it must not hold up backups.
+async fn start_listing(
+    schedule: &EtcdBackupSchedule,
+    request: &str,
+    namespace: &str,
+    context: &Context,
+) -> kube::Result<()> {
+    let job = context.platform.apply(job::list(schedule, request, &context.worker_image));
+    if let Err(error) = act::ensure(&context.client, namespace, &job).await {
+        log_error(schedule, &error.into());
+    }
+    let metadata =
+        serde_json::json!({"resourceVersion": schedule.resource_version(), "annotations": {label::LIST: null}});
+    act::patch_metadata(&context.client, schedule, metadata).await
 }
 
 fn recovered_at(cluster: &EtcdCluster) -> Option<Timestamp> {

@@ -14,13 +14,16 @@ use crate::state::meta;
 /// Precedes a [`ForcedRecovery`] in an entry. Release 0.2.0 can't decode that, so it exits instead of diverging.
 pub(super) const PREFIX: &[u8] = &[0, 0, 2];
 
-/// The entry after `--force-new-cluster` has removed voters, which may have served later revisions.
+/// The entry of `--force-new-cluster`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ForcedRecovery {
     #[prost(fixed64, tag = "1")]
     pub cluster_id: u64,
     #[prost(fixed64, tag = "2")]
     pub nonce: u64,
+    /// False if it has removed voters, which may have served later revisions.
+    #[prost(bool, tag = "3")]
+    pub keeps_revision: bool,
 }
 
 impl ForcedRecovery {
@@ -39,15 +42,18 @@ pub(super) fn begin_at_bootstrap(exec: &mut Execution<'_>, nonce: u64) {
     }
 }
 
-/// Raises the revision above any that a client may have seen, and compacts there, so that such a client lists again.
+/// A bump raises the revision above any that a client may have seen, and compacts there, so that it lists again.
 pub(super) fn begin_after_force(exec: &mut Execution<'_>, forced: ForcedRecovery) -> Result<(), Error> {
-    let (ForcedRecovery { cluster_id, nonce }, revision) = (forced, exec.state.revision);
+    let (ForcedRecovery { cluster_id, nonce, keeps_revision }, revision) = (forced, exec.state.revision);
     let former = exec.state.cluster.timeline.clone().unwrap_or_default();
     let parent = Some(Parent { cluster_id, nonce: former.nonce, revision, ..Parent::default() });
     // Only one earlier recovery is kept, because the record must fit in a header.
     let of_parent = former.recovery.map(|recovery| Box::new(Recovery { of_parent: None, ..recovery }));
-    let first_revision = revision + Timeline::BUMP;
+    let first_revision = if keeps_revision { revision } else { revision + Timeline::BUMP };
     set(exec, Timeline { nonce, recovery: Some(Recovery { cluster_id, first_revision, parent, of_parent }) });
+    if keeps_revision {
+        return Ok(());
+    }
     exec.state.revision = first_revision;
     compaction::compact(exec, &pb::CompactionRequest { revision: first_revision, physical: false }).map(drop)
 }

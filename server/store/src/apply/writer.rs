@@ -162,7 +162,7 @@ impl Writer {
                 }
                 Payload::Policy(update) => policy::update(&mut execution, *update),
                 Payload::ForcedRecovery(forced) => {
-                    skipped_from = Some(execution.state.revision);
+                    skipped_from = (!forced.keeps_revision).then_some(execution.state.revision);
                     timeline::begin_after_force(&mut execution, forced)?;
                     Ok(Response::Empty)
                 }

@@ -19,7 +19,7 @@ pub(super) const CLUSTERS_MAX: usize = 50_000;
 #[derive(Debug, Default)]
 pub struct Survey {
     pub logs: BTreeMap<TimelineId, Log>,
-    /// When each cluster first wrote to the store, if [`crate::catalogue::prune`] has noted that.
+    /// When each cluster first wrote to the store, if [`crate::pruning::prune`] has noted that.
     pub since: BTreeMap<TimelineId, Timestamp>,
     /// The number of access states of each cluster.
     pub access: BTreeMap<TimelineId, usize>,

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use object_store::ObjectStore;
 use quorate_format::bbolt::{self, Reader, UnderfullNodes, Writer};
@@ -14,6 +15,7 @@ use rustix::io::Errno;
 use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
 use crate::report::Reason;
+use crate::timeline::Overview;
 use crate::transfer;
 
 /// Writes a backup to a snapshot file for `etcdutl snapshot restore`
@@ -137,6 +139,19 @@ fn publish(from: &Path, output: &Path) -> Result<(), Error> {
         renamed => renamed.map_err(|error| to_error(error.into()))?,
     }
     quorate_restore::sync_parent(output).map_err(to_error)
+}
+
+/// Returns a warning if a recovery without a backup of its own has replaced the timeline of `backup`.
+pub async fn replaced_warning(
+    store: &Arc<dyn ObjectStore>,
+    keys: &DecryptionKeys,
+    backup: &Manifest,
+) -> Option<String> {
+    // The credentials may cover only the backups.
+    let timelines = Overview::read(store, keys).await.ok()?.timelines;
+    let own = timelines.iter().find(|timeline| timeline.id == backup.timeline_id())?;
+    let later = &timelines.iter().find(|timeline| timeline.replaces(own))?.id;
+    Some(format!("timeline {later} has replaced that of this backup, and only `restore` can give its data"))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The subcommands of `quorate-backup`. [`flags`] holds their shared flags.
 
 pub mod changes;
+pub mod compare;
 pub mod copy;
 pub mod export;
 pub mod flags;

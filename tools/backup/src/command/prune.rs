@@ -5,10 +5,10 @@ use quorate_backup_report::Report;
 use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
-use crate::catalogue::{self, PruneOutcome, Scope};
+use crate::pruning::{self, PruneOutcome, Scope};
 use crate::report::{Failure, Reason};
 use crate::retention::Retention;
-use crate::{etcd, layout};
+use crate::{catalogue, etcd, layout};
 
 /// Size limits for the list of deleted backup IDs and for the error message in the JSON report. The report must fit in
 /// a Kubernetes pod's termination message (4 KiB). Its other fields use up to 1,300 bytes, and JSON escaping can double
@@ -48,7 +48,7 @@ impl Prune {
     pub async fn run(self) -> Result<Value, Failure> {
         let Self { access, cluster_id, retention } = self;
         let scope = cluster_id.as_deref().map_or(Scope::All, Scope::Cluster);
-        let pruned = catalogue::prune(&access.open()?, &access.keys()?, scope, retention, Timestamp::now()).await?;
+        let pruned = pruning::prune(&access.open()?, &access.keys()?, scope, retention, Timestamp::now()).await?;
         pruned.failure.clone().map_or_else(|| Ok(json!(report(&pruned))), Err)
     }
 }

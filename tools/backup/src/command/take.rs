@@ -9,9 +9,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::flags::{self, BackupArguments};
 use super::prune;
-use crate::catalogue::{self, Scope};
 use crate::layout;
 use crate::manifest::Compression;
+use crate::pruning::{self, Scope};
 use crate::report::Failure;
 use crate::retention::Retention;
 use crate::take::{self, BackupSpec, CompletedBackup};
@@ -79,7 +79,7 @@ impl Take {
             warnings.push(NO_ORIGIN.to_owned());
         }
         let scope = Scope::Branch(&manifest.cluster_id, manifest.branch.as_deref());
-        let pruning = catalogue::prune(&store, &spec.keys, scope, retention, Timestamp::now());
+        let pruning = pruning::prune(&store, &spec.keys, scope, retention, Timestamp::now());
         // The backup is complete, even if pruning fails.
         let (mut report, prune_failure) = match stop.run_until_cancelled(pruning).await {
             Some(Ok(pruned)) => (prune::report(&pruned), pruned.failure),

@@ -118,7 +118,7 @@ impl Undo {
             return Ok((None, Past::from_cluster(cluster, &self.prefix, at, self.until_revision, spool).await?));
         };
         let (store, keys) = (access.open()?, access.keys()?);
-        let SelectedState { backup, segments, .. } = self.choose(&store, &keys, cluster.id).await?;
+        let SelectedState { backup, segments, .. } = self.choose(&store, &keys, cluster).await?;
         let file = tempfile::tempfile_in(&dir).map_err(Error::Spool)?;
         let snapshot =
             transfer::download(&*store, &backup.manifest, &keys, file).await.map_err(restore::Error::from)?;
@@ -138,21 +138,28 @@ impl Undo {
         &self,
         store: &Arc<dyn ObjectStore>,
         keys: &DecryptionKeys,
-        live: u64,
+        cluster: &Cluster,
     ) -> Result<SelectedState, Failure> {
-        let mut preferred = self.choice.clone();
-        preferred.cluster_id.get_or_insert_with(|| format!("{live:x}"));
+        let (mut preferred, own) = (self.choice.clone(), cluster.bootstrapped_timeline().await);
+        preferred.cluster_id.get_or_insert_with(|| format!("{:x}", cluster.id));
         let choose = async |backup| {
             let selector = StateSelector { backup, ..StateSelector::default() };
             selector.choose(store, keys).await?.ok_or_else(|| selector.empty_error())
         };
-        let state = match choose(preferred).await {
+        let state = match choose(preferred.clone()).await {
             Err(Failure { error: Reason::BackupMissing, .. }) => choose(self.choice.clone()).await?,
+            Err(ambiguous @ Failure { error: Reason::BackupAmbiguous, .. })
+                if own.is_some() && self.choice.cluster_id.is_none() =>
+            {
+                choose(BackupSelector { timeline: own.clone(), ..preferred }).await.map_err(|_| ambiguous)?
+            }
             result => result?,
         };
-        let found = state.timeline().cluster_id;
-        if found != live && !self.allow_other_cluster {
-            return Err(Error::OtherCluster { backup: format!("{found:x}"), live }.into());
+        let found = state.timeline();
+        let is_own = own.as_ref().map_or(found.cluster_id == cluster.id, |own| own.is_copy_of(&found));
+        if !is_own && !self.allow_other_cluster {
+            let live = own.map_or_else(|| format!("{:x}", cluster.id), |own| own.to_string());
+            return Err(Error::OtherCluster { backup: found.to_string(), live }.into());
         }
         Ok(state)
     }

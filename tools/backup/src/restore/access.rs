@@ -208,10 +208,10 @@ mod tests {
     use quorate_format::bbolt::RowWriter;
 
     use super::*;
-    use crate::catalogue::{self, Scope};
     use crate::changes::{Chunk, Survey, Watermark};
     use crate::codec::Encoding;
     use crate::manifest::Compression;
+    use crate::pruning::{self, Scope};
     use crate::report::Reason;
     use crate::retention::Retention;
     use crate::transfer::{self, Uploaded};
@@ -323,7 +323,7 @@ mod tests {
         }
         let manifest = fixture.backup.clone().into_json().unwrap();
         fixture.store.put(&crate::layout::manifest("id").into(), manifest.into()).await.unwrap();
-        catalogue::prune(&fixture.store, &Default::default(), Scope::All, Retention::default(), Timestamp::now())
+        pruning::prune(&fixture.store, &Default::default(), Scope::All, Retention::default(), Timestamp::now())
             .await
             .unwrap();
         let left = fixture.chunk_store.access_names().await.unwrap();

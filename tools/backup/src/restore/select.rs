@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use object_store::ObjectStore;
 
-use crate::catalogue::{self, Entry, Listing};
+use crate::catalogue::{self, CLOCK_SKEW, Entry, Listing};
 use crate::changes::{RecoveryTarget, Rollback};
 use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
@@ -213,18 +213,27 @@ async fn check_not_abandoned(
 /// Returns the newest matching backup of each timeline.
 ///
 /// Newest means by time, not by revision, because a restored cluster can keep its ID and continue from an earlier
-/// revision. The exception is a backup dated after `now`, which indicates clock skew. It is ignored if a correctly
-/// dated backup of the same cluster has a higher revision.
+/// revision. But a backup is ignored if one with a higher revision only seems older, because a host's clock was wrong.
 fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
     let allowed = || newest_first.iter().filter(|entry| choice.matches(&entry.manifest));
-    let is_outdated = |manifest: &Manifest| {
-        let is_later = |other: &Manifest| {
-            other.timeline_id() == manifest.timeline_id() && other.taken <= now && other.revision > manifest.revision
+    let is_outdated = |Entry { manifest, stored, .. }: &Entry| {
+        // In a copy of the store, the order of the objects says nothing.
+        let is_original = stored.duration_since(manifest.finished) <= CLOCK_SKEW;
+        let is_later = |other: &Entry| {
+            manifest.taken > now && other.manifest.taken <= now || is_original && other.stored > *stored
         };
-        manifest.taken > now && allowed().any(|other| is_later(&other.manifest))
+        allowed().any(|other| {
+            other.manifest.revision > manifest.revision
+                && is_later(other)
+                && other.manifest.timeline_id() == manifest.timeline_id()
+        })
     };
     let mut seen = BTreeSet::new();
-    allowed().filter(|entry| !is_outdated(&entry.manifest) && seen.insert(entry.manifest.timeline_id())).collect()
+    let is_first = |entry: &&Entry| {
+        let timeline = entry.manifest.timeline_id();
+        !seen.contains(&timeline) && !is_outdated(entry) && seen.insert(timeline)
+    };
+    allowed().filter(is_first).collect()
 }
 
 pub(super) fn missing_error(choice: &BackupSelector, oldest: Option<&Entry>) -> Failure {
@@ -288,8 +297,8 @@ mod tests {
         let uploaded = Uploaded { parts: Vec::new(), database_bytes: 4096, database_sha256: String::new() };
         let encoding = Encoding { compression: Compression::None, recipients: Vec::new() };
         let manifest = transfer::tests::manifest(&second.to_string(), uploaded, &encoding);
-        let manifest = Manifest { cluster_id: cluster_id.into(), taken, revision, ..manifest };
-        Entry { manifest, stored_bytes: 0, is_complete: true, time: taken }
+        let manifest = Manifest { cluster_id: cluster_id.into(), taken, finished: taken, revision, ..manifest };
+        Entry { manifest, stored_bytes: 0, is_complete: true, time: taken, stored: taken }
     }
 
     /// Returns the candidates' IDs, with the clock at Unix time 50 s.
@@ -326,6 +335,15 @@ mod tests {
         assert_eq!(newest(entry(20, 200, "a")), "20");
         assert_eq!(newest(entry(20, 90, "a")), "99");
         assert_eq!(newest(entry(20, 200, "b")), "99 20");
+    }
+
+    #[test]
+    fn backup_from_a_slow_clock_wins_unless_the_store_is_a_copy() {
+        let stored = |second, entry| Entry { stored: Timestamp::from_second(second).unwrap(), ..entry };
+        let newest = |at| {
+            ids(&BackupSelector::default(), &[stored(at, entry(30, 100, "a")), stored(at + 1, entry(20, 200, "a"))])
+        };
+        assert_eq!([newest(30), newest(1000)], ["20", "30"]);
     }
 
     #[test]

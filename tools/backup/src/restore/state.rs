@@ -241,10 +241,10 @@ mod tests {
     use quorate_proto::timeline::{self as proto, Parent, Recovery};
 
     use super::*;
-    use crate::catalogue::Scope;
     use crate::changes::{Chunk, Row, Watermark};
     use crate::codec::Encoding;
     use crate::manifest::Compression;
+    use crate::pruning::{self, Scope};
     use crate::retention::Retention;
     use crate::timeline::{Origin, TimelineId};
     use crate::{layout, transfer};
@@ -329,7 +329,7 @@ mod tests {
 
         async fn keep_last_backups_at(&self, now: Timestamp) {
             let retention = Retention { keep_last: Some(1), ..Retention::default() };
-            catalogue::prune(&self.0, &DecryptionKeys::default(), Scope::All, retention, now).await.unwrap();
+            pruning::prune(&self.0, &DecryptionKeys::default(), Scope::All, retention, now).await.unwrap();
         }
     }
 

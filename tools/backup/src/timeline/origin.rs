@@ -82,18 +82,24 @@ impl Origin {
             return Ok(None);
         }
         let relatives = parent.iter().flat_map(|fork| tree::relatives(&fork.timeline, &others, &origins));
-        let origin = Self {
-            seen: relatives.map(|other| (other.id.clone(), other.end)).collect(),
-            parent,
-            first_revision: recovery.first_revision,
-            time: Timestamp::now(),
-        };
+        let seen = relatives.map(|other| (other.id.clone(), other.end)).collect();
+        let mut origin = Self { seen, parent, first_revision: recovery.first_revision, time: Timestamp::now() };
+        origin.fork_at_stored_revision();
         let json = serde_json::to_vec_pretty(&origin).map_err(|error| Failure::new(Reason::Other, &error))?;
         match store::put_new(&**store, &name(id), json.into()).await {
             Ok(()) => Ok(Some(origin)),
             // The recorder and a backup start together.
             Err(error) if error.reason() == Reason::BackupExists => Self::read(&**store, id).await,
             Err(error) => Err(Failure::new(error.reason(), &error)),
+        }
+    }
+
+    /// Without a bump, the cluster still has its parent's last writes. If the store lacks them, this timeline begins
+    /// before them, so that its recorder stores them.
+    fn fork_at_stored_revision(&mut self) {
+        let Some(fork) = self.parent.as_mut().filter(|fork| fork.revision == self.first_revision) else { return };
+        if let Some(stored) = self.seen.get(&fork.timeline).filter(|stored| stored.revision < fork.revision) {
+            (fork.revision, self.first_revision) = (stored.revision, stored.revision);
         }
     }
 

@@ -100,6 +100,17 @@ pub fn relatives<'a>(
     found
 }
 
+/// Returns the live ends among `own`, their relatives, and the timelines that have replaced any of them.
+pub fn live_relatives<'a>(
+    own: &[&'a Timeline],
+    all: &'a [Timeline],
+    origins: &BTreeMap<TimelineId, Origin>,
+) -> Vec<&'a Timeline> {
+    let related = Vec::from_iter(own.iter().flat_map(|one| relatives(&one.id, all, origins)));
+    let related = all.iter().filter(|one| related.contains(one)).collect();
+    live_ends(&with_successors(related, &Vec::from_iter(all)))
+}
+
 /// The backup of an ancestor from which a timeline can be restored.
 #[derive(Debug, PartialEq)]
 pub struct Ancestry<'a> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_backoff::Backoff;
 use quorate_format::etcd_error::EtcdError;
 use quorate_format::{prefix_end, short_error_chain};
-use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeRequest, TxnRequest};
+use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeRequest, StatusRequest, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_rpc::{Call, Connection};
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ use super::Error;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::pages::Pages;
 use crate::report::Reason;
+use crate::timeline::{TimelineId, record};
 
 /// etcd's own request timeout is 7 s.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,6 +47,15 @@ impl Cluster {
             access.endpoints.rotate_left(1);
         }
         Err(last_error)
+    }
+
+    /// Returns the cluster's timeline, if a bootstrap began it. Any other timeline with its ID then has other data.
+    pub async fn bootstrapped_timeline(&self) -> Option<TimelineId> {
+        let connection = self.session.connection();
+        let status =
+            tokio::time::timeout(RPC_TIMEOUT, connection.call_with_headers(StatusRequest {})).await.ok()?.ok()?;
+        let record = record::from_status(&status).filter(|record| record.recovery.is_none())?;
+        Some(TimelineId { cluster_id: self.id, nonce: record.nonce, branch: None })
     }
 
     /// Calls `each` for every key of the prefix, and returns the revision of the first page. If `at` is 0, each page

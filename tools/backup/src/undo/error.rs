@@ -37,10 +37,10 @@ pub enum Error {
     #[error("the endpoints belong to different clusters, {0:x} and {1:x}: correct --endpoints")]
     MixedEndpoints(u64, u64),
     #[error(
-        "the backup is of cluster {backup}, but the endpoints belong to cluster {live:x}: correct --endpoints, or add \
+        "the backup is of cluster {backup}, but the endpoints belong to cluster {live}: correct --endpoints, or add \
          --allow-other-cluster if that is intended, as after a restore"
     )]
-    OtherCluster { backup: String, live: u64 },
+    OtherCluster { backup: String, live: String },
     #[error("the mistake must end after the last good state: choose a later --until or --until-revision")]
     EndsTooEarly,
     #[error(

@@ -170,7 +170,7 @@ fn event(event: &EventSummary, now: Timestamp) -> Vec<String> {
 }
 
 /// Formats a table without lines between its columns, as kubectl does.
-fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
+pub fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_content_arrangement(ContentArrangement::Disabled);

@@ -21,7 +21,8 @@ use crate::crd::backup;
 use crate::crd::label;
 use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::{ConcurrencyPolicy, Phase};
-use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdBackupScheduleStatus, EtcdBackupSpec};
+use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdBackupScheduleStatus};
+use crate::desired::backup::origin;
 use crate::observe::follower::RecorderReport;
 use crate::plan::cron;
 
@@ -242,7 +243,6 @@ fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mu
 /// Builds an EtcdBackup from the schedule. The names of regular backups contain their due time, which prevents
 /// duplicates.
 pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
-    let spec = schedule.spec.clone();
     let labels = BTreeMap::from([
         (label::MANAGED_BY.0.to_owned(), label::MANAGED_BY.1.to_owned()),
         (label::SCHEDULE.to_owned(), schedule.name_any()),
@@ -254,16 +254,7 @@ pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
             labels: Some(labels),
             ..ObjectMeta::default()
         },
-        spec: EtcdBackupSpec {
-            cluster_name: spec.cluster_name,
-            store: spec.store,
-            compression: spec.compression,
-            encryption: spec.encryption,
-            worker: spec.worker,
-            deadline_seconds: spec.deadline_seconds,
-            retries: spec.retries,
-            deletion_policy: backup::DeletionPolicy::Retain,
-        },
+        spec: origin::backup_spec(schedule),
         status: None,
     }
 }

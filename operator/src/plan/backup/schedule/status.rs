@@ -52,7 +52,7 @@ pub(super) fn update_recorder(observed: &ObservedSchedule<'_>, decision: &mut Sc
                 }
                 None if status.last_success.is_none() => new_status(
                     RecorderPhase::Waiting,
-                    Some("changes are recorded as soon as there is a first backup".to_owned()),
+                    Some("changes are recorded, but this schedule has no backup yet".to_owned()),
                     gap,
                 ),
                 None => new_status(RecorderPhase::Recording, None, gap),

@@ -1,0 +1,124 @@
+//! Holds back a recovery from retained PVCs or from a survivor while the store may have more. A Job runs
+//! `quorate-backup compare`, because only the worker's pods can read the store.
+
+use std::collections::BTreeMap;
+
+use kube::ResourceExt;
+use quorate_backup_report::comparison::{Best, Comparison};
+
+use super::{from_pvcs, quorum_loss};
+use crate::crd::condition::Reason;
+use crate::crd::label;
+use crate::crd::status::Phase;
+use crate::desired::backup::origin::BootstrapSource;
+use crate::observe::job::JobOutcome;
+use crate::observe::{EndpointStatus, EtcdState, Member, World};
+use crate::plan::step::{Decision, Summary};
+
+/// Returns the [`label::LINEAGE`] of the PVCs from which `bootstrap.auto` is about to start.
+pub fn lineage_of_pvcs(world: &World) -> Option<&str> {
+    world.cluster.spec.auto_bootstrap().filter(|_| world.members.is_empty())?;
+    from_pvcs::chosen(world).into_iter().find_map(|pvc| pvc.annotations().get(label::LINEAGE)).map(String::as_str)
+}
+
+/// Returns the user's consent, if the operator is about to choose a survivor by itself.
+pub fn consent_without_survivor(world: &World) -> Option<&str> {
+    let recovery = world.cluster.spec.recovery.as_ref().filter(|recovery| recovery.survivor.is_none())?;
+    let is_due = matches!(world.etcd, EtcdState::Unavailable(_))
+        && quorum_loss::has_consent(world)
+        && quorum_loss::survivor(world).is_none();
+    is_due.then_some(&recovery.consent)
+}
+
+/// Reports why the cluster doesn't start from its retained PVCs yet.
+pub(super) fn hold_pvcs(world: &World) -> Option<Decision> {
+    lineage_of_pvcs(world)?;
+    let compared = match &world.bootstrap_source {
+        BootstrapSource::Missing(missing) => Err(format!("they can't be compared with the store: {}", missing.why)),
+        _ => result(world.comparison.as_ref().unwrap_or(&JobOutcome::Absent)),
+    };
+    let advice = match compared {
+        Ok(Comparison { best: Best::Member, .. }) => return None,
+        Ok(Comparison { why, .. }) => {
+            format!("{why}. To start from the store, discard their data: {}", from_pvcs::delete_command(world))
+        }
+        Err(why) => why,
+    };
+    let message = format!(
+        "the retained PVCs aren't used yet, because {advice}. To use them regardless, create this EtcdCluster again with \
+         bootstrap.volumes"
+    );
+    Some(Summary::new(Phase::Forming, Reason::Restoring, message).waiting())
+}
+
+/// Reports why `survivor` doesn't force a new cluster yet.
+pub(super) fn hold_survivor(
+    world: &World,
+    survivor: &Member,
+    statuses: &BTreeMap<u64, EndpointStatus>,
+) -> Option<Decision> {
+    let status = statuses.get(&survivor.id()?).filter(|status| status.revision > 0)?;
+    // A forced recovery commits the rest of the log, and an entry adds at most one revision.
+    let unapplied = status.last_entry.map_or(status.committed, |last| last.index).saturating_sub(status.applied);
+    let highest = status.revision.saturating_add_unsigned(unapplied);
+    let restore = "To restore the store's last state, create an EtcdRestore with origin.scheduleName";
+    let why = match result(world.comparison.as_ref()?) {
+        Ok(Comparison { best: Best::Member, store, .. }) => {
+            let stored = store.map(|end| end.revision).filter(|stored| *stored > highest)?;
+            format!("the store has revision {stored}, and it has at most {highest}. {restore}")
+        }
+        Ok(Comparison { why, .. }) => format!("{why}. {restore}"),
+        Err(why) => why,
+    };
+    let name = survivor.name();
+    let message = format!(
+        "{name} doesn't start a new cluster yet, because {why}. To continue with its data regardless, set \
+         spec.recovery.survivor to {name}"
+    );
+    Some(Summary::new(Phase::Unavailable, Reason::QuorumLost, message).waiting())
+}
+
+/// Returns the Job's result, or why there is none. Kubernetes deletes a finished Job soon, and it then runs again.
+fn result(outcome: &JobOutcome) -> Result<Comparison, String> {
+    let pending = "a Job checks whether the store has newer data";
+    match outcome {
+        JobOutcome::Succeeded(Some(report)) => serde_json::from_value(report["compared"].clone())
+            .map_err(|error| format!("the comparison with the store has an unknown report: {error}")),
+        JobOutcome::Failed(failure) => Err(format!("the store can't be read: {}", failure.message)),
+        JobOutcome::Running { problem: Some(problem), .. } => Err(format!("{pending} ({problem})")),
+        JobOutcome::Absent | JobOutcome::Running { .. } | JobOutcome::Succeeded(None) => Err(pending.to_owned()),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::fixture::guards::*;
+
+    pub fn compared(best: &str, revision: i64) -> Option<JobOutcome> {
+        let store = json!({"timeline": "c1", "revision": revision, "time": "2026-01-01T00:00:00Z"});
+        Some(JobOutcome::Succeeded(Some(json!({"compared": {"best": best, "why": "the reason", "store": store}}))))
+    }
+
+    #[test]
+    fn survivor_waits_while_the_store_may_have_more_than_its_log() {
+        let mut world = world_with(&[Voters(3), Down(1), Down(2), NoQuorum]);
+        let status = status_mut(&mut world, 0);
+        (status.revision, status.applied, status.last_entry) = (10, 20, "2:22".parse().ok());
+        let statuses = failure_mut(&mut world).statuses.clone();
+        for (comparison, expected) in [
+            (None, None),
+            (compared("member", 12), None),
+            (compared("member", 13), Some("has revision 13, and it has at most 12")),
+            (compared("store", 5), Some("the reason")),
+            (Some(JobOutcome::Absent), Some("a Job checks")),
+            (Some(JobOutcome::Failed(Default::default())), Some("can't be read")),
+        ] {
+            world.comparison = comparison;
+            let message = hold_survivor(&world, &world.members[0], &statuses).map(|held| held.summary.message);
+            assert_eq!(message.as_ref().map(|text| text.contains(expected.unwrap())), expected.map(|_| true));
+        }
+    }
+}
