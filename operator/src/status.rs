@@ -14,7 +14,7 @@ use crate::desired::name;
 use crate::observe::{ClusterView, Member, World, pod};
 use crate::plan::membership::{self, quorum_rules};
 use crate::plan::readiness::{self, Readiness};
-use crate::plan::recovery::{from_pvcs, join, migrate, quorum_loss, restore};
+use crate::plan::recovery::{comparison, from_pvcs, join, migrate, quorum_loss, restore};
 use crate::plan::rollout::{takeover, update, version};
 use crate::plan::storage::volume;
 use crate::plan::{self, Decision, incident, placement};
@@ -41,6 +41,7 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
         selector: Some(format!("{}={name}", label::CLUSTER)),
         cluster_id: view
             .filter(|_| before.cluster_id.is_none() || restore::is_committed(world))
+            .filter(|_| comparison::hold_pvcs(world).is_none())
             .map(|view| view.cluster_id)
             .or_else(|| from_pvcs::cluster_id(world))
             .map(|id| format!("{id:x}"))

@@ -178,8 +178,8 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     if desired::requested_storage::needs_new_pvc(&world.cluster, volume) {
         wanted.remove(label::REQUESTED_STORAGE);
     }
-    if let Some(view) = world.etcd.view() {
-        wanted.insert(label::LINEAGE.to_owned(), saved::lineage(&world.cluster, view.cluster_id));
+    if let Some(status) = world.etcd.view().and_then(|view| view.statuses.get(&member.id()?)) {
+        wanted.insert(label::LINEAGE.to_owned(), saved::lineage(&world.cluster, status.cluster_id, status.nonce));
     }
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
     let is_annotated =

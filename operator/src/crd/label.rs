@@ -36,7 +36,7 @@ pub const STOPPED: &str = "quorate.io/stopped-for-its-volume";
 /// Annotation on members' PVCs: UID of the EtcdCluster or EtcdRestore that the data originates from. The retained PVC
 /// of a removed member doesn't have it.
 pub const DATA_OF: &str = "quorate.io/data-of";
-/// Annotation on members' PVCs: the name of their cluster in a backup store, as `CLUSTER_ID[.BRANCH]`.
+/// Annotation on members' PVCs: the name of their timeline in a backup store, as `CLUSTER_ID-NONCE[.BRANCH]`.
 pub const LINEAGE: &str = "quorate.io/lineage";
 /// Annotation on EtcdBackupSchedules: starts a Job that lists the store in its log. The operator then removes it.
 pub const LIST: &str = "quorate.io/list";

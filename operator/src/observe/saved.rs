@@ -81,11 +81,9 @@ pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
 }
 
 /// Returns the value of the annotation [`label::LINEAGE`].
-pub fn lineage(cluster: &EtcdCluster, cluster_id: u64) -> String {
-    match SavedState::from_annotation(cluster).and_then(|saved| saved.branch) {
-        Some(branch) => format!("{cluster_id:x}.{branch}"),
-        None => format!("{cluster_id:x}"),
-    }
+pub fn lineage(cluster: &EtcdCluster, cluster_id: u64, nonce: u64) -> String {
+    let branch = SavedState::from_annotation(cluster).and_then(|saved| saved.branch);
+    format!("{cluster_id:x}-{nonce:x}{}", branch.map(|branch| format!(".{branch}")).unwrap_or_default())
 }
 
 pub fn new_branch(resource: &impl Resource) -> String {

@@ -12,8 +12,8 @@ use crate::crd::store::{Encryption, Store};
 use crate::crd::v1alpha1::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, Origin};
 use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource, SourceEtcd};
 
-/// Returns the source of the first member's data. The source is needed only until the first member has served; after
-/// that, this returns [`BootstrapSource::Empty`].
+/// Returns the source of the first member's data. It is needed only until the first member has served, or until
+/// retained PVCs have been compared with it. After that, this returns [`BootstrapSource::Empty`].
 pub async fn resolve(
     client: &Client,
     cluster: &EtcdCluster,
@@ -21,7 +21,8 @@ pub async fn resolve(
     restore: Option<&EtcdRestore>,
 ) -> kube::Result<BootstrapSource> {
     let is_forming = |member: &Member| member.object.spec.begins == Begins::Forming;
-    if !members.is_empty() && !members.iter().any(is_forming) {
+    let is_compared = cluster.spec.auto_bootstrap().is_some() && cluster.formed_id().is_none();
+    if !members.is_empty() && !members.iter().any(is_forming) && !is_compared {
         return Ok(BootstrapSource::Empty);
     }
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();

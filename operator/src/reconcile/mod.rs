@@ -6,7 +6,6 @@ mod adopt;
 mod auth;
 pub mod backup;
 pub mod cluster;
-mod comparison;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod job;

@@ -98,6 +98,13 @@ pub struct Entry {
     pub stored: Timestamp,
 }
 
+impl Entry {
+    /// Returns whether it was stored much later than it says: by a host whose clock was behind, or by a copy of the store.
+    pub fn is_late(&self) -> bool {
+        self.stored.duration_since(self.manifest.finished) > CLOCK_SKEW
+    }
+}
+
 /// Reads the manifest of one backup.
 pub async fn read(store: &dyn ObjectStore, id: &str) -> Result<Manifest, Error> {
     let text = match store::get(store, &layout::manifest(id), BYTES_MAX).await {

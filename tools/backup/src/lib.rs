@@ -3,7 +3,7 @@
 //! - [`cli`] and [`command`]: the CLI. [`report`]: its JSON result. [`progress`]: progress logging.
 //! - [`mod@take`]: uploads and verifies a member's snapshot. [`contents`] and [`live_rows`] compute its KV hash.
 //! - [`manifest`]: a backup's metadata, written last to commit it. [`layout`]: object names.
-//! - [`catalogue`]: lists and deletes backups. [`pruning`]: deletes those that [`retention`] doesn't keep.
+//! - [`catalogue`]: lists and deletes backups. [`pruning`]: applies the retention policy.
 //! - [`store`]: object store access. [`codec`]: compression and encryption. [`transfer`]: upload and download.
 //! - [`encryption`]: keeps plaintext out of an encrypted store.
 //! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
@@ -34,7 +34,6 @@ pub mod pruning;
 pub mod record;
 pub mod report;
 pub mod restore;
-pub mod retention;
 pub mod store;
 pub mod take;
 pub mod timeline;

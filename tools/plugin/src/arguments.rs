@@ -181,7 +181,7 @@ pub struct StateFlags {
     /// EtcdBackupSchedule whose store is used. Needed only if the cluster has several.
     #[arg(long, value_name = "NAME")]
     pub schedule: Option<String>,
-    /// Uses the recorded state at this time, such as 2026-11-28T09:41:00Z.
+    /// Uses the recorded state at this time, in whole seconds, such as 2026-11-28T09:41:00Z.
     #[arg(long)]
     pub time: Option<Timestamp>,
     /// Uses the recorded state at this revision.

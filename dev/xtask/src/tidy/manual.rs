@@ -26,6 +26,7 @@ const STABLE: &[&str] = &[
     "docs/operator/failure-modes.md#the-quorum-is-lost",
     "docs/operator/install.md#images",
     "docs/operator/reference.md",
+    "docs/operator/restore.md",
     "docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
     "docs/operator/runbooks.md#quorateauditstalled",
     "docs/operator/runbooks.md#quoratebackupgap",

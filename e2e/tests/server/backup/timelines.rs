@@ -1,5 +1,8 @@
 //! Every recovery continues the right history, with no flag.
 
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
 use etcd_client::WatchOptions;
 use jiff::Timestamp;
 use quorate_e2e::binaries::Flavour;
@@ -34,6 +37,22 @@ async fn compare_alone(fixture: &Fixture, cluster: &mut Cluster, at: usize) -> V
     cluster.member(at).flag("--listen-metrics-urls=");
     assert!(report["compared"]["endpoint"] == port.url() && report["warning"].is_string(), "{report}");
     report["compared"]["best"].take()
+}
+
+/// Stops the only member, and returns a copy of its data directory.
+async fn copy_data_dir(cluster: &mut Cluster) -> PathBuf {
+    let (dir, copy) = (cluster.members()[0].data_dir(), cluster.dir().join("copy"));
+    cluster.member(0).terminate().await.unwrap();
+    assert!(Command::new("cp").arg("--archive").args([&dir, &copy]).status().unwrap().success());
+    copy
+}
+
+fn return_to(cluster: &mut Cluster, copy: &Path) {
+    if cluster.members()[0].is_started() {
+        cluster.member(0).kill().unwrap();
+    }
+    let dir = cluster.members()[0].data_dir();
+    std::fs::remove_dir_all(&dir).and_then(|()| std::fs::rename(copy, &dir)).unwrap();
 }
 
 async fn survive_three_disasters_on_one_backup(flavour: Flavour) {
@@ -142,21 +161,56 @@ async fn forced_copy_of_a_single_member_keeps_its_revision_and_begins_a_timeline
         if is_copy_ahead {
             last = write(&mut cluster.client().await.unwrap(), "a=2").await;
         }
-        let (dir, copy) = (cluster.members()[0].data_dir(), cluster.dir().join("copy"));
-        cluster.member(0).terminate().await.unwrap();
-        assert!(std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status().unwrap().success());
+        let copy = copy_data_dir(&mut cluster).await;
         if !is_copy_ahead {
             cluster.launch_all().await.unwrap();
             record(&fixture, &cluster, "lost=1").await;
-            cluster.member(0).kill().unwrap();
         }
-        std::fs::remove_dir_all(&dir).and_then(|()| std::fs::rename(&copy, &dir)).unwrap();
+        return_to(&mut cluster, &copy);
         cluster.member(0).flag("--force-new-cluster");
         cluster.launch_all().await.unwrap();
         assert_eq!(revision(&cluster).await, last);
         write(&mut cluster.client().await.unwrap(), "new=1").await;
         record(&fixture, &cluster, "new=2").await;
         assert_eq!(restore(&fixture, "").await.1, if is_copy_ahead { "a=2 new=2" } else { "a=1 new=2" });
+    }
+}
+
+#[tokio::test]
+async fn member_that_went_back_before_it_was_forced_is_not_joined_to_the_abandoned_writes() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let copy = copy_data_dir(&mut cluster).await;
+    cluster.launch_all().await.unwrap();
+    record(&fixture, &cluster, "lost=1").await;
+    return_to(&mut cluster, &copy);
+    cluster.launch_all().await.unwrap();
+    write(&mut cluster.client().await.unwrap(), "new=1").await;
+    cluster.member(0).terminate().await.unwrap();
+    cluster.member(0).flag("--force-new-cluster");
+    cluster.launch_all().await.unwrap();
+    write(&mut cluster.client().await.unwrap(), "later=1").await;
+    let mut recorder = fixture.start_recorder(&format!("{} --interval-ms=100", endpoints(&cluster)));
+    recorder.wait_for_log("differs from the recorded one").await.unwrap();
+    let restore = fixture.args(&format!("restore {}", target_flags(&unstarted())));
+    let is_refused = async || {
+        let output = fixture.cli.run(&fixture.args("verify --latest")).await?;
+        Ok(if output.stdout.contains("ChangesMissing") { Check::Ready(()) } else { Check::Pending(output.stdout) })
+    };
+    wait::until("the marked rollback", WAIT_TIMEOUT, is_refused).await.unwrap();
+    assert_eq!(fixture.cli.run(&restore).await.unwrap().code, 1);
+}
+
+#[tokio::test]
+async fn replaced_cluster_is_recognised_after_its_backups_are_gone() {
+    let (fixture, old) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    let taken = fixture.succeeds(&format!("take --id=old {}", endpoints(&old))).await;
+    let timeline = taken["backup"]["timeline"].as_str().unwrap();
+    let (successor, _) = restore(&fixture, "").await;
+    fixture.succeeds(&format!("take {}", endpoints(&successor))).await;
+    fixture.succeeds("delete --id=old").await;
+    for member in [endpoints(&old), format!("--stopped={timeline}")] {
+        assert_eq!(fixture.succeeds(&format!("compare {member}")).await["compared"]["best"], "store");
     }
 }
 
@@ -182,6 +236,10 @@ async fn undo_tells_a_wiped_cluster_from_the_one_before_it() {
     std::fs::remove_dir_all(cluster.members()[0].data_dir()).unwrap();
     cluster.launch_all().await.unwrap();
     let undo = format!("undo --prefix=key --yes {}", endpoints(&cluster));
+    fixture.fails(&undo, "WrongCluster").await;
+    cluster.member(0).terminate().await.unwrap();
+    cluster.member(0).flag("--force-new-cluster");
+    cluster.launch_all().await.unwrap();
     fixture.fails(&undo, "WrongCluster").await;
     let mut client = cluster.client().await.unwrap();
     write(&mut client, "key=new").await;

@@ -161,13 +161,11 @@ pub fn fetch(
     job_from_pod(pod, metadata, FETCH_RETRIES, FETCH_DEADLINE_SECONDS)
 }
 
-/// Returns the Job that tells whether the store has more than the cluster `lineage`. Another `occasion` gives another
+/// Returns the Job that tells whether the store has more than the timeline `lineage`. Another `occasion` gives another
 /// Job.
 pub fn compare(cluster: &EtcdCluster, source: &RestoreSource, lineage: &str, occasion: &str, image: &str) -> Job {
     let mut command = BackupCommand::new("compare");
-    let (cluster_id, branch) = lineage.split_once('.').map_or((lineage, None), |(id, branch)| (id, Some(branch)));
-    command.flag("stopped-cluster", cluster_id);
-    branch.iter().for_each(|branch| command.flag("branch", branch));
+    command.flag("stopped", lineage);
     let hash = digest::short(format!("{:?} {source:?} {lineage} {occasion}", cluster.uid()));
     read_store(command, source, cluster, job_name(&cluster.name_any(), &format!("compare-{hash}")), image)
 }

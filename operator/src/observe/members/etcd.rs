@@ -100,6 +100,8 @@ pub struct EndpointStatus {
     /// Name of the EtcdMember. A member without one has its name or URL here.
     pub member: String,
     pub cluster_id: u64,
+    /// With the cluster id, it names the timeline. 0 for etcd.
+    pub nonce: u64,
     pub version: String,
     /// Size of the database. It includes the space of deleted data until the member is defragmented.
     pub database_bytes: i64,

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use quorate_format::etcd_error;
 use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
+use quorate_proto::timeline::Timeline;
 use rustls::ClientConfig;
 use tonic::Response;
 
@@ -174,12 +175,15 @@ async fn probe_member(
 fn convert_status(member: &str, response: Response<StatusResponse>) -> EndpointStatus {
     let rebuilt_at = response.metadata().get(etcd_error::STORE_REBUILT_HEADER);
     let store_rebuilt_at = rebuilt_at.and_then(|text| Timestamp::from_second(text.to_str().ok()?.parse().ok()?).ok());
+    let timeline = response.metadata().get_bin(Timeline::HEADER).and_then(|value| value.to_bytes().ok());
+    let nonce = timeline.and_then(|bytes| <Timeline as prost::Message>::decode(bytes).ok()).map_or(0, |one| one.nonce);
     let status = response.into_inner();
     let reports = |what| status.errors.iter().any(|error| error.ends_with(what));
     let header = status.header.unwrap_or_default();
     EndpointStatus {
         member: member.to_owned(),
         cluster_id: header.cluster_id,
+        nonce,
         version: status.version,
         database_bytes: status.db_size,
         in_use_bytes: status.db_size_in_use,

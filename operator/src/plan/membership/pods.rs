@@ -12,7 +12,7 @@ use crate::desired::pod::PodParams;
 use crate::desired::{self, name};
 use crate::observe::{ClusterView, EtcdState, Member, World, pod};
 use crate::plan::placement;
-use crate::plan::recovery::{from_pvcs, migrate, quorum_loss, restore};
+use crate::plan::recovery::{comparison, from_pvcs, migrate, quorum_loss, restore};
 use crate::plan::rollout::{takeover, version};
 use crate::plan::storage::{offline_expansion, quota, volume};
 
@@ -162,7 +162,10 @@ pub fn has_served_clients(world: &World, member: &Member) -> bool {
 }
 
 fn may_serve_clients(world: &World, member: &Member) -> bool {
-    member.object.spec.leaves.is_none() && !migrate::is_in_progress(&world.cluster) && !restore::is_provisional(member)
+    member.object.spec.leaves.is_none()
+        && !migrate::is_in_progress(&world.cluster)
+        && !restore::is_provisional(member)
+        && comparison::lineage_of_pvcs(world).is_none()
 }
 
 /// Returns whether the member hasn't served yet, and so may start without data.

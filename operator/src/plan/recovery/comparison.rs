@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use quorate_backup_report::comparison::{Best, Comparison};
 
@@ -15,10 +16,19 @@ use crate::observe::job::JobOutcome;
 use crate::observe::{EndpointStatus, EtcdState, Member, World};
 use crate::plan::step::{Decision, Summary};
 
-/// Returns the [`label::LINEAGE`] of the PVCs from which `bootstrap.auto` is about to start.
+/// Returns the [`label::LINEAGE`] of the PVCs from which `bootstrap.auto` starts, until the cluster has formed. Its
+/// members serve no clients until then.
 pub fn lineage_of_pvcs(world: &World) -> Option<&str> {
-    world.cluster.spec.auto_bootstrap().filter(|_| world.members.is_empty())?;
-    from_pvcs::chosen(world).into_iter().find_map(|pvc| pvc.annotations().get(label::LINEAGE)).map(String::as_str)
+    world.cluster.spec.auto_bootstrap().filter(|_| from_pvcs::is_in_progress(world))?;
+    lineage_of_members(world).or_else(|| from_pvcs::chosen(world).into_iter().find_map(lineage))
+}
+
+pub fn lineage_of_members(world: &World) -> Option<&str> {
+    world.members.iter().filter_map(|member| member.pvc.as_ref()).find_map(lineage)
+}
+
+fn lineage(pvc: &PersistentVolumeClaim) -> Option<&str> {
+    pvc.annotations().get(label::LINEAGE).map(String::as_str)
 }
 
 /// Returns the user's consent, if the operator is about to choose a survivor by itself.
@@ -30,17 +40,29 @@ pub fn consent_without_survivor(world: &World) -> Option<&str> {
     is_due.then_some(&recovery.consent)
 }
 
-/// Reports why the cluster doesn't start from its retained PVCs yet.
-pub(super) fn hold_pvcs(world: &World) -> Option<Decision> {
-    lineage_of_pvcs(world)?;
+/// Reports why the cluster doesn't form from its retained PVCs yet. Before any member starts, the store must have no
+/// successor. Once they have a quorum, it must have no later revision, as it does if the PVCs are from volume snapshots.
+pub fn hold_pvcs(world: &World) -> Option<Decision> {
+    lineage_of_pvcs(world).filter(|_| world.members.is_empty() || world.etcd.view().is_some())?;
     let compared = match &world.bootstrap_source {
         BootstrapSource::Missing(missing) => Err(format!("they can't be compared with the store: {}", missing.why)),
         _ => result(world.comparison.as_ref().unwrap_or(&JobOutcome::Absent)),
     };
+    let discard = from_pvcs::delete_command(world);
     let advice = match compared {
-        Ok(Comparison { best: Best::Member, .. }) => return None,
-        Ok(Comparison { why, .. }) => {
-            format!("{why}. To start from the store, discard their data: {}", from_pvcs::delete_command(world))
+        Ok(Comparison { best: Best::Member, store, .. }) => {
+            let own = world.etcd.view()?.statuses.values().map(|status| status.revision).max()?;
+            let stored = store.map(|end| end.revision).filter(|stored| *stored > own)?;
+            format!(
+                "the store has revision {stored}, and they have {own}. To start from the store, delete this EtcdCluster, \
+                 run {discard}, and create it again"
+            )
+        }
+        Ok(Comparison { best: Best::Store, why, .. }) => {
+            format!("{why}. To start from the store, discard their data: {discard}")
+        }
+        Ok(Comparison { best: Best::Unclear, why, .. }) => {
+            format!("{why}. To use the store and keep these PVCs, create this EtcdCluster again with bootstrap.restore")
         }
         Err(why) => why,
     };
@@ -67,7 +89,8 @@ pub(super) fn hold_survivor(
             let stored = store.map(|end| end.revision).filter(|stored| *stored > highest)?;
             format!("the store has revision {stored}, and it has at most {highest}. {restore}")
         }
-        Ok(Comparison { why, .. }) => format!("{why}. {restore}"),
+        Ok(Comparison { best: Best::Store, why, .. }) => format!("{why}. {restore}"),
+        Ok(Comparison { best: Best::Unclear, why, .. }) => why,
         Err(why) => why,
     };
     let name = survivor.name();

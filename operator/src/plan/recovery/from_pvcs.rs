@@ -324,6 +324,18 @@ mod tests {
         }
         recreate_cluster(&mut sim, json!({"volumes": {}}));
         assert_eq!(sim.converge().summary.phase, Phase::Running);
+
+        // The members have just got a quorum, at a revision below or at the store's.
+        let mut world = sim.world();
+        world.cluster.spec.bootstrap = serde_json::from_value(json!({"auto": {"scheduleName": "nightly"}})).unwrap();
+        world.cluster.status = Some(EtcdClusterStatus::default());
+        let own = world.etcd.view().unwrap().statuses.values().map(|status| status.revision).max().unwrap();
+        for (stored, has_formed) in [(own + 1, false), (own, true)] {
+            world.comparison = super::comparison::tests::compared("member", stored);
+            let status = crate::status::compute(&world, &crate::plan::next(&world));
+            assert_eq!(status.cluster_id.is_some(), has_formed, "{:?}", status.message);
+            assert!(!pods::has_served_clients(&world, &world.members[0]));
+        }
     }
 
     #[test]

@@ -155,7 +155,9 @@ fn most_up_to_date<'a>(world: &'a World, statuses: &BTreeMap<u64, EndpointStatus
         Some((status, member))
     });
     let are_logs_known = candidates.clone().all(|(status, _)| status.last_entry.is_some());
-    let rank = |status: &EndpointStatus| (status.last_entry.filter(|_| are_logs_known), status.committed, status.term);
+    let rank = |status: &EndpointStatus| {
+        (status.last_entry.filter(|_| are_logs_known), status.committed.max(status.applied), status.term)
+    };
     candidates.max_by_key(|(status, _)| rank(status)).map(|(_, member)| member)
 }
 

@@ -15,6 +15,8 @@ pub fn scrape(member: &Member) -> impl Fn(&Metrics) + Send + Sync + 'static {
         let status = member.raft().status();
         let local_id = member.raft().identity().member_id;
         metrics.server.set_id(local_id);
+        let nonce = member.store().timeline().map_or(0, |timeline| timeline.nonce);
+        metrics.server.set_timeline(member.raft().identity().cluster_id, nonce);
         metrics.server.set_version(quorate_config::API_VERSION);
         if let Some(version) = member.store().cluster_version() {
             metrics.server.set_cluster_version(&version);

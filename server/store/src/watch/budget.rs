@@ -13,6 +13,9 @@ use tokio_util::task::AbortOnDropHandle;
 const PERMIT_BYTES: usize = 1 << 10;
 /// A queue that hasn't moved for this long is reported as stalled.
 const STALL: Duration = Duration::from_secs(10);
+/// How long a client may accept no data while its memory would only make another stream faster. gRPC clients buffer
+/// megabytes, so one that reads 50 kB a second also accepts nothing for half a minute.
+const STALL_WITHOUT_QUEUE: Duration = Duration::from_secs(60);
 /// A slow client keeps its reservation. So a stream leaves the queue after this many reports in a row.
 const MAX_STALLS: usize = 3;
 
@@ -24,7 +27,8 @@ pub struct Budget {
     permits: AtomicUsize,
     /// Signals each end of a successful wait.
     granted: watch::Sender<()>,
-    stalled: watch::Sender<()>,
+    /// Signals each stall, with the time for which a stream that has a reservation may accept no data.
+    stalled: watch::Sender<Duration>,
     /// When a synced stream has last reported that it gets no spare memory.
     starved_at: Mutex<Option<Instant>>,
 }
@@ -37,7 +41,7 @@ impl Budget {
             total_bytes: total_bytes.into(),
             permits: permits.into(),
             granted: watch::Sender::new(()),
-            stalled: watch::Sender::new(()),
+            stalled: watch::Sender::new(STALL),
             starved_at: Mutex::default(),
         }
     }
@@ -62,7 +66,7 @@ impl Budget {
         self.granted.receiver_count()
     }
 
-    pub fn stalls(&self) -> watch::Receiver<()> {
+    pub fn stalls(&self) -> watch::Receiver<Duration> {
         self.stalled.subscribe()
     }
 
@@ -78,12 +82,12 @@ impl Budget {
     }
 
     /// Reports a stall, so that clients which have stopped reading lose their reservations. Each report wakes a task for
-    /// every stream, so they are rare.
+    /// every stream, so they are rare. A queue reports its own stalls.
     pub fn report_starved_stream(&self) {
         let mut starved_at = self.starved_at.lock();
-        if starved_at.is_none_or(|time| time.elapsed() >= STALL) {
+        if self.waiting() == 0 && starved_at.is_none_or(|time| time.elapsed() >= STALL) {
             *starved_at = Some(Instant::now());
-            self.stalled.send_replace(());
+            self.stalled.send_replace(STALL_WITHOUT_QUEUE);
         }
     }
 
@@ -103,14 +107,14 @@ impl Budget {
     }
 }
 
-async fn report_stalls(mut moves: watch::Receiver<()>, stalled: watch::Sender<()>) {
+async fn report_stalls(mut moves: watch::Receiver<()>, stalled: watch::Sender<Duration>) {
     let mut stalls = 0;
     while stalls < MAX_STALLS {
         if tokio::time::timeout(STALL, moves.changed()).await.is_ok() {
             stalls = 0;
         } else {
             stalls += 1;
-            stalled.send_replace(());
+            stalled.send_replace(STALL);
         }
     }
 }

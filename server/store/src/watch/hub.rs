@@ -303,8 +303,8 @@ impl Hub {
         self.budget().waiting()
     }
 
-    /// Changes when their queue doesn't move. Streams whose clients don't read should then end, within 20 s.
-    pub fn stalls(&self) -> watch::Receiver<()> {
+    /// Changes when streams lack this memory. One that holds some should then end if it accepts no data for that long.
+    pub fn stalls(&self) -> watch::Receiver<std::time::Duration> {
         self.budget().stalls()
     }
 

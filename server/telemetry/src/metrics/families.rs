@@ -151,6 +151,7 @@ pub(super) fn server(b: &mut Builder) -> Server {
         healthchecks: b.counters("etcd_server_healthchecks_total", "Health checks run, by result"),
         version: b.gauges("etcd_server_version", "1 for the version of the running server"),
         build_info: b.gauges("quorate_build_info", "1 for the version and Git revision of Quorate"),
+        timeline: b.gauges("quorate_server_timeline", "1 for the name of the cluster's timeline in a backup store"),
         id: b.gauges("etcd_server_id", "1 for this member's id in hexadecimal"),
         cluster_version: b.gauges("etcd_cluster_version", "1 for the cluster's version"),
         feature_enabled: b.gauges("etcd_server_feature_enabled", "1 when the feature gate is on"),

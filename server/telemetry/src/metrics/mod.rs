@@ -97,6 +97,7 @@ pub struct Server {
     version: Family<Labels<1>, Gauge>,
     build_info: Family<Labels<2>, Gauge>,
     id: Family<Labels<1>, Gauge>,
+    timeline: Family<Labels<1>, Gauge>,
     cluster_version: Family<Labels<1>, Gauge>,
     feature_enabled: Family<Labels<2>, Gauge>,
 }
@@ -253,6 +254,11 @@ impl Server {
 
     pub fn set_id(&self, member_id: u64) {
         set_info_gauge(&self.id, "server_id", &format!("{member_id:x}"));
+    }
+
+    pub fn set_timeline(&self, cluster_id: u64, nonce: u64) {
+        let name = if nonce == 0 { format!("{cluster_id:x}") } else { format!("{cluster_id:x}-{nonce:x}") };
+        set_info_gauge(&self.timeline, "timeline", &name);
     }
 
     /// Reports the cluster version with major and minor only, as in etcd: `3.7`.

@@ -129,6 +129,14 @@ impl ChunkChain {
         if is_old { ChunkRelevance::Skip } else { ChunkRelevance::Needed }
     }
 
+    /// Makes a timeline that began without a bump prove that it has the last row of `parent`. Its member may have gone
+    /// back before the recovery, and have other writes at those revisions.
+    pub fn continue_after(&mut self, parent: &Self) {
+        if self.last_complete == parent.last_complete {
+            self.links = [parent.link(), parent.link()];
+        }
+    }
+
     /// Returns the leases and rows that the chunk adds. Both are empty if it belongs to a divergent history.
     pub fn append(&mut self, chunk: Chunk) -> (Vec<Lease>, Vec<Row>) {
         let nothing = (Vec::new(), Vec::new());

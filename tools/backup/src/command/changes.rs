@@ -8,10 +8,11 @@ use super::flags::{self, StoreAccess};
 use super::listing::{Listing, escape, shell_word};
 use crate::changes::{ChunkStore, History, Period, Query, RevisionSummary};
 use crate::manifest::Manifest;
+use crate::pruning::retention;
 use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, TargetTime};
 use crate::timeline::{Overview, TimelineId};
-use crate::{catalogue, etcd, layout, retention};
+use crate::{catalogue, etcd, layout};
 
 /// Maximum number of gaps in the result, which must fit into [`crate::report::BYTES_MAX`].
 const GAPS_MAX: usize = 50;

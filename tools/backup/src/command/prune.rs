@@ -5,9 +5,9 @@ use quorate_backup_report::Report;
 use serde_json::{Value, json};
 
 use super::flags::StoreAccess;
+use crate::pruning::retention::Retention;
 use crate::pruning::{self, PruneOutcome, Scope};
 use crate::report::{Failure, Reason};
-use crate::retention::Retention;
 use crate::{catalogue, etcd, layout};
 
 /// Size limits for the list of deleted backup IDs and for the error message in the JSON report. The report must fit in

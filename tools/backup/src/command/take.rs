@@ -11,9 +11,9 @@ use super::flags::{self, BackupArguments};
 use super::prune;
 use crate::layout;
 use crate::manifest::Compression;
+use crate::pruning::retention::Retention;
 use crate::pruning::{self, Scope};
 use crate::report::Failure;
-use crate::retention::Retention;
 use crate::take::{self, BackupSpec, CompletedBackup};
 use crate::timeline::Origin;
 

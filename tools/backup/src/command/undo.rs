@@ -140,7 +140,7 @@ impl Undo {
         keys: &DecryptionKeys,
         cluster: &Cluster,
     ) -> Result<SelectedState, Failure> {
-        let (mut preferred, own) = (self.choice.clone(), cluster.bootstrapped_timeline().await);
+        let (mut preferred, own) = (self.choice.clone(), cluster.timelines().await);
         preferred.cluster_id.get_or_insert_with(|| format!("{:x}", cluster.id));
         let choose = async |backup| {
             let selector = StateSelector { backup, ..StateSelector::default() };
@@ -149,16 +149,16 @@ impl Undo {
         let state = match choose(preferred.clone()).await {
             Err(Failure { error: Reason::BackupMissing, .. }) => choose(self.choice.clone()).await?,
             Err(ambiguous @ Failure { error: Reason::BackupAmbiguous, .. })
-                if own.is_some() && self.choice.cluster_id.is_none() =>
+                if !own.is_empty() && self.choice.cluster_id.is_none() =>
             {
-                choose(BackupSelector { timeline: own.clone(), ..preferred }).await.map_err(|_| ambiguous)?
+                choose(BackupSelector { timeline: own.first().cloned(), ..preferred }).await.map_err(|_| ambiguous)?
             }
             result => result?,
         };
         let found = state.timeline();
-        let is_own = own.as_ref().map_or(found.cluster_id == cluster.id, |own| own.is_copy_of(&found));
+        let is_own = own.is_empty() && found.cluster_id == cluster.id || own.iter().any(|own| own.is_copy_of(&found));
         if !is_own && !self.allow_other_cluster {
-            let live = own.map_or_else(|| format!("{:x}", cluster.id), |own| own.to_string());
+            let live = own.first().map_or_else(|| format!("{:x}", cluster.id), ToString::to_string);
             return Err(Error::OtherCluster { backup: found.to_string(), live }.into());
         }
         Ok(state)

@@ -21,12 +21,14 @@ use super::status::{Component, Gap, RecordedTo, RecorderMonitor};
 use super::upload_queue::{BYTES_MAX, PendingChunk, SHUTDOWN_TIMEOUT, UploadQueue};
 use super::watch::{Member, Watch};
 use crate::catalogue::CLOCK_SKEW;
-use crate::changes::{AccessCheck, Chunk, ChunkBuilder, ChunkStore, ChunkStoreError, WatchError, WatchStart};
+use crate::changes::{
+    AccessCheck, Chunk, ChunkBuilder, ChunkName, ChunkStore, ChunkStoreError, WatchError, WatchStart,
+};
 use crate::etcd::ClusterAccess;
 use crate::monitor::Monitor;
 use crate::report::Reason;
 use crate::restore::{self, snapshot};
-use crate::timeline::{Origin, record};
+use crate::timeline::{Fork, Origin, record};
 
 /// After this long or this many intervals without writes, the recorder stores an empty chunk as a heartbeat.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
@@ -284,7 +286,7 @@ impl Recorder {
             // Without a backup of its own, the timeline continues its parent's from its first revision.
             let origin = origin.filter(|_| backup.is_none());
             let start = backup.or(origin.as_ref().map(|origin| origin.first_revision));
-            self.builder = Some(self.resume_from_store(start, member.revision).await?);
+            self.builder = Some(self.resume_from_store(start, member.revision, origin.as_ref()).await?);
             origin.as_ref().and_then(gap_before).into_iter().for_each(|gap| self.monitor.on_gap(gap));
         }
         // A backup or another recorder may have stored later revisions meanwhile.
@@ -359,7 +361,12 @@ impl Recorder {
 
     /// Finds the end of the change log in the store. `backup` and `now` are the revisions of the newest backup and of
     /// the cluster.
-    async fn resume_from_store(&mut self, backup: Option<i64>, now: i64) -> Result<ChunkBuilder, Error> {
+    async fn resume_from_store(
+        &mut self,
+        backup: Option<i64>,
+        now: i64,
+        origin: Option<&Origin>,
+    ) -> Result<ChunkBuilder, Error> {
         if let Some(rollback) = self.chunk_store.period().await?.since {
             wait_for_rollback(rollback.time).await;
         }
@@ -383,11 +390,26 @@ impl Recorder {
         let last_ms = chunk.as_ref().and_then(|chunk| chunk.watermarks.last()).map(|watermark| watermark.unix_ms);
         let time = last_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
         self.monitor.on_resumed(now, RecordedTo { revision, time });
-        let start = resume::watch_start(revision, chunk.as_ref());
+        let start = match origin.and_then(|origin| origin.parent.as_ref()) {
+            // Without a bump, the cluster must still have the write at which the parent's log ends.
+            Some(fork) if found.last.is_none() && fork.revision == revision => {
+                resume::watch_start(revision, self.chunk_at_fork(fork).await?.as_ref())
+            }
+            _ => resume::watch_start(revision, chunk.as_ref()),
+        };
         let checks_last_change = start.link.is_some();
         let timeline = self.chunk_store.timeline();
         tracing::info!(%timeline, revision, chunks = found.chunks, checks_last_change, "resuming the change log");
         Ok(ChunkBuilder::new(self.settings.cluster_id, start, last_ms.unwrap_or(0)))
+    }
+
+    async fn chunk_at_fork(&self, Fork { timeline, revision, .. }: &Fork) -> Result<Option<Chunk>, Error> {
+        let parent = ChunkStore::for_timeline(timeline, self.chunk_store.store.clone(), self.chunk_store.keys.clone());
+        let mut found = None;
+        let has_fork = |name: &ChunkName| name.after < *revision && *revision <= name.last_complete();
+        parent.for_each_current(|chunk| found = Some(chunk.name).filter(has_fork).or(found)).await?;
+        let Some(name) = found else { return Ok(None) };
+        Ok(parent.try_read(&name).await?)
     }
 
     /// If `error` means that changes were lost, reports the gap and restarts recording after it.
@@ -546,7 +568,7 @@ mod tests {
         let mut recorder = recorder(ChunkStore::new(Arc::new(InMemory::new()), 7));
         let (name, _) = recorder.chunk_store.encode(&Chunk::default()).unwrap();
         recorder.chunk_store.write(&name, "unreadable".into()).await.unwrap();
-        recorder.builder = Some(recorder.resume_from_store(None, 5).await.unwrap());
+        recorder.builder = Some(recorder.resume_from_store(None, 5, None).await.unwrap());
         let mut limit = Timestamp::MAX;
         recorder.chunk_store.for_each_current(|chunk| limit = chunk.stored + CLOCK_SKEW).await.unwrap();
         assert!(recorder.unread_until > limit);
@@ -558,7 +580,7 @@ mod tests {
     async fn restarted_recorder_waits_for_the_time_of_a_rollback() {
         let (mut recorder, started) = (recorder(ChunkStore::new(Arc::new(InMemory::new()), 7)), Instant::now());
         recorder.chunk_store.write_rollback(Timestamp::now() + Duration::from_secs(50), 5).await.unwrap();
-        recorder.resume_from_store(None, 5).await.unwrap();
+        recorder.resume_from_store(None, 5, None).await.unwrap();
         assert!(started.elapsed() > Duration::from_secs(40));
     }
 

@@ -211,9 +211,9 @@ mod tests {
     use crate::changes::{Chunk, Survey, Watermark};
     use crate::codec::Encoding;
     use crate::manifest::Compression;
+    use crate::pruning::retention::Retention;
     use crate::pruning::{self, Scope};
     use crate::report::Reason;
-    use crate::retention::Retention;
     use crate::transfer::{self, Uploaded};
     use RecoveryTarget::{Revision, UnixMs};
 

@@ -31,4 +31,4 @@ pub use provenance::DataSource;
 pub use replay::{LOST_LEASE_TTL_S, Replay, ReplayBase, await_recorder};
 pub use segments::Segment;
 pub use select::{BackupSelector, SelectedBackup, TargetTime, choose, find};
-pub use state::{SelectedState, StateSelector};
+pub use state::{SelectedState, StateSelector, check_is_store};

@@ -227,7 +227,8 @@ impl Changes for Replay {
     fn next(&mut self) -> Result<Option<Change>, Box<dyn StdError + Send + Sync>> {
         while self.ready.is_empty() && !self.has_ended {
             if self.chain.is_complete() {
-                let Some(successor) = self.successor.take() else { break };
+                let Some(mut successor) = self.successor.take() else { break };
+                successor.chain.continue_after(&self.chain);
                 *self = Self { lost: std::mem::take(&mut self.lost), ..*successor };
                 continue;
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use object_store::ObjectStore;
 
-use crate::catalogue::{self, CLOCK_SKEW, Entry, Listing};
+use crate::catalogue::{self, Entry, Listing};
 use crate::changes::{RecoveryTarget, Rollback};
 use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
@@ -216,9 +216,9 @@ async fn check_not_abandoned(
 /// revision. But a backup is ignored if one with a higher revision only seems older, because a host's clock was wrong.
 fn candidates<'a>(choice: &BackupSelector, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
     let allowed = || newest_first.iter().filter(|entry| choice.matches(&entry.manifest));
-    let is_outdated = |Entry { manifest, stored, .. }: &Entry| {
+    let is_outdated = |entry @ Entry { manifest, stored, .. }: &Entry| {
         // In a copy of the store, the order of the objects says nothing.
-        let is_original = stored.duration_since(manifest.finished) <= CLOCK_SKEW;
+        let is_original = !entry.is_late();
         let is_later = |other: &Entry| {
             manifest.taken > now && other.manifest.taken <= now || is_original && other.stored > *stored
         };

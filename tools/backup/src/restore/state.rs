@@ -189,7 +189,7 @@ fn without_backup(choice: &BackupSelector, listed: &Listing, survey: &Survey) ->
 
 /// Fails unless the store reports a missing object as missing. The client takes any XML document for an empty listing,
 /// such as a web page or the list of buckets from a wrong endpoint.
-async fn check_is_store(store: &dyn ObjectStore) -> Result<(), Failure> {
+pub async fn check_is_store(store: &dyn ObjectStore) -> Result<(), Failure> {
     match catalogue::read(store, "does-not-exist").await {
         Err(catalogue::Error::Missing(_)) => Ok(()),
         Err(error) if error.reason() != Reason::BackupDamaged => Err(error.into()),
@@ -244,8 +244,8 @@ mod tests {
     use crate::changes::{Chunk, Row, Watermark};
     use crate::codec::Encoding;
     use crate::manifest::Compression;
+    use crate::pruning::retention::Retention;
     use crate::pruning::{self, Scope};
-    use crate::retention::Retention;
     use crate::timeline::{Origin, TimelineId};
     use crate::{layout, transfer};
 

@@ -29,10 +29,16 @@ impl Overview {
             all.insert(id.clone(), Timeline::at(id.clone(), origin.time, origin.first_revision));
             origins.insert(id.clone(), origin);
         }
-        for Entry { manifest, time, .. } in &backups.entries {
+        let first_punctual = backups.entries.iter().filter(|entry| !entry.is_late()).map(|entry| entry.stored).min();
+        for entry @ Entry { manifest, time, stored, .. } in &backups.entries {
             let id = manifest.timeline_id();
             let timeline = all.entry(id.clone()).or_insert(Timeline::at(id, *time, manifest.revision));
             timeline.extend(*time, manifest.revision);
+            // A copy of the store comes before its new backups, so this host's clock was behind. Its cluster must not
+            // look like a predecessor of the others.
+            if entry.is_late() && first_punctual.is_some_and(|first| first < *stored) {
+                timeline.extend(*stored, manifest.revision);
+            }
             timeline.end.backup = timeline.end.backup.max(Some(manifest.taken));
         }
         for (id, log) in &survey.logs {

@@ -100,6 +100,17 @@ pub fn relatives<'a>(
     found
 }
 
+/// Adds the replaced timelines whose objects retention has deleted. Their members may still exist.
+pub fn add_pruned(all: &mut Vec<Timeline>, origins: &BTreeMap<TimelineId, Origin>) {
+    for Origin { seen, time, .. } in origins.values() {
+        for (id, end) in seen {
+            if all.iter().all(|timeline| timeline.id != *id) {
+                all.push(Timeline { seen: Some(BTreeMap::new()), ..Timeline::at(id.clone(), *time, end.revision) });
+            }
+        }
+    }
+}
+
 /// Returns the live ends among `own`, their relatives, and the timelines that have replaced any of them.
 pub fn live_relatives<'a>(
     own: &[&'a Timeline],
@@ -134,7 +145,9 @@ pub fn ancestry<'a>(
         let is_before = |backup: &&Manifest| backup.timeline_id() == fork.timeline && backup.revision <= fork.revision;
         let usable = || backups.iter().copied().filter(is_before);
         // If etcd has reused revisions, only the backup of the restore is sure to have the right ones.
-        if let Some(backup) = usable().find(|backup| Some(&backup.id) == fork.backup.as_ref()).or(usable().next()) {
+        let restored = usable().find(|backup| Some(&backup.id) == fork.backup.as_ref());
+        // The times of the others may come from a wrong clock.
+        if let Some(backup) = restored.or_else(|| usable().min_by_key(|backup| std::cmp::Reverse(backup.revision))) {
             return Some(Ancestry { backup, descendants });
         }
         id = &fork.timeline;

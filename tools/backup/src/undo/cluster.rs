@@ -49,13 +49,19 @@ impl Cluster {
         Err(last_error)
     }
 
-    /// Returns the cluster's timeline, if a bootstrap began it. Any other timeline with its ID then has other data.
-    pub async fn bootstrapped_timeline(&self) -> Option<TimelineId> {
+    /// Returns the cluster's timeline, and then those that its forced recovery continues. Other timelines with its ID
+    /// have other data. Returns nothing if it doesn't know them all: it remembers only two recoveries.
+    pub async fn timelines(&self) -> Vec<TimelineId> {
         let connection = self.session.connection();
-        let status =
-            tokio::time::timeout(RPC_TIMEOUT, connection.call_with_headers(StatusRequest {})).await.ok()?.ok()?;
-        let record = record::from_status(&status).filter(|record| record.recovery.is_none())?;
-        Some(TimelineId { cluster_id: self.id, nonce: record.nonce, branch: None })
+        let status = tokio::time::timeout(RPC_TIMEOUT, connection.call_with_headers(StatusRequest {})).await;
+        let Some(record) = status.ok().and_then(Result::ok).and_then(|status| record::from_status(&status)) else {
+            return Vec::new();
+        };
+        let recoveries = std::iter::successors(record.recovery.as_ref(), |recovery| recovery.of_parent.as_deref());
+        let parents = recoveries.map_while(|recovery| recovery.parent.as_ref().filter(|one| one.cluster_id == self.id));
+        let nonces = Vec::from_iter(std::iter::once(record.nonce).chain(parents.map(|parent| parent.nonce)));
+        let id = |nonce: &u64| TimelineId { cluster_id: self.id, nonce: *nonce, branch: None };
+        if nonces.len() > 2 { Vec::new() } else { nonces.iter().map(id).collect() }
     }
 
     /// Calls `each` for every key of the prefix, and returns the revision of the first page. If `at` is 0, each page

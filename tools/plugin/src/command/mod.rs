@@ -1,9 +1,8 @@
-//! The commands, one in each file. They use [`stdout`] for output, [`prompt`] for confirmations, [`follow`] to wait for
-//! the operator, and [`schedule`] to find a store.
+//! The commands, one in each file. They use [`stdout`] for output, [`prompt`] for confirmations, and [`follow`] to wait
+//! for the operator.
 
 mod approve;
 mod backup;
-mod backups;
 mod certs;
 mod console;
 mod ctl;
@@ -15,8 +14,6 @@ mod promote_leader;
 mod prompt;
 mod report;
 mod restart;
-mod restore;
-mod schedule;
 mod status;
 mod stdout;
 
@@ -41,16 +38,16 @@ pub fn run(arguments: Arguments) -> LocalBoxFuture<'static, Result<(), Error>> {
             Command::Logs { name, selection } => logs::run(&access, &name, &selection).await,
             Command::Console { name, flags } => console::run(&access, &name, flags).await,
             Command::Backup { name, schedule, wait_flags } => {
-                backup::run(&access, &name, schedule.as_deref(), wait_flags).await
+                backup::take::run(&access, &name, schedule.as_deref(), wait_flags).await
             }
             Command::Backups { name, schedule, timeout } => {
-                backups::run(&access, &name, schedule.as_deref(), timeout).await
+                backup::list::run(&access, &name, schedule.as_deref(), timeout).await
             }
             Command::Restore { name, state, yes, wait_flags } => {
-                restore::restore(&access, &name, state, yes, wait_flags).await
+                backup::restore::restore(&access, &name, state, yes, wait_flags).await
             }
             Command::Undo { name, prefix, state, yes, timeout } => {
-                restore::undo(&access, &name, &prefix, state, yes, timeout).await
+                backup::restore::undo(&access, &name, &prefix, state, yes, timeout).await
             }
             Command::Ctl { name, arguments } => ctl::run(&access, &name, arguments).await,
             Command::Report { name, file } => report::run(&access, &name, file).await,

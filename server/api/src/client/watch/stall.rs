@@ -16,6 +16,7 @@ use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use quorate_telemetry::throttle::Throttle;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
@@ -23,7 +24,8 @@ use tonic::body::Body;
 use crate::memory::Memory;
 use crate::status;
 
-const MAX_STALL: Duration = Duration::from_secs(10);
+/// The store repeats its report of a stall at this interval.
+const CHECK_DELAY: Duration = Duration::from_secs(10);
 
 static WARNINGS: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
@@ -53,7 +55,7 @@ struct Monitored {
 pub fn end_if_unread(
     body: Body,
     has_reservation: HasReservation,
-    stalls: watch::Receiver<()>,
+    stalls: watch::Receiver<Duration>,
     memory: Arc<Memory>,
 ) -> Body {
     let shared = Arc::new(Mutex::new(Shared { body, polls: 0, is_sending: false }));
@@ -64,14 +66,19 @@ pub fn end_if_unread(
 async fn monitor(
     shared: Arc<Mutex<Shared>>,
     has_reservation: HasReservation,
-    mut stalls: watch::Receiver<()>,
+    mut stalls: watch::Receiver<Duration>,
     memory: Arc<Memory>,
 ) {
+    let mut last_poll = (0, Instant::now());
     while stalls.changed().await.is_ok() {
-        let polls = shared.lock().polls;
-        tokio::time::sleep(MAX_STALL).await;
+        let (max_stall, polls) = (*stalls.borrow_and_update(), shared.lock().polls);
+        if polls != last_poll.0 {
+            last_poll = (polls, Instant::now());
+        }
+        tokio::time::sleep(CHECK_DELAY).await;
         let mut shared = shared.lock();
-        if shared.is_sending && shared.polls == polls && has_reservation.0.load(Ordering::Relaxed) {
+        let is_unread = shared.is_sending && shared.polls == polls && last_poll.1.elapsed() >= max_stall;
+        if is_unread && has_reservation.0.load(Ordering::Relaxed) {
             let mut trailers = HeaderMap::new();
             let trailers = status::stalled_client().add_header(&mut trailers).map(|()| trailers);
             shared.body = Body::new(Body::empty().with_trailers(std::future::ready(Some(trailers))));
@@ -105,7 +112,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_unread_stream_with_a_reservation_ends_when_queue_stalls() {
-        let stalls = watch::Sender::new(());
+        let stalls = watch::Sender::new(CHECK_DELAY);
         let [mut idle, mut unread, mut slow, mut small] =
             [(0, true), (9, true), (9, true), (9, false)].map(|(frames, has_reservation)| {
                 let frames = stream::iter(0..frames).map(|_| Ok::<_, Status>(Frame::data(Bytes::new())));
@@ -119,10 +126,15 @@ mod tests {
                 body.frame().now_or_never();
                 body
             });
-        tokio::time::sleep(9 * MAX_STALL).await;
-        stalls.send_replace(());
+        tokio::time::sleep(9 * CHECK_DELAY).await;
+        // `slow` accepts nothing for longer than one check.
+        for _ in 0..4 {
+            stalls.send_replace(6 * CHECK_DELAY);
+            tokio::time::sleep(CHECK_DELAY).await;
+        }
         for _ in 0..5 {
-            tokio::time::sleep(MAX_STALL / 2).await;
+            stalls.send_replace(CHECK_DELAY);
+            tokio::time::sleep(CHECK_DELAY / 2).await;
             assert!(slow.frame().await.unwrap().unwrap().is_data());
         }
         assert!(small.frame().await.unwrap().unwrap().is_data());

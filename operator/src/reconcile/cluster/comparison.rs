@@ -2,14 +2,14 @@
 
 use kube::ResourceExt;
 
-use super::job::track;
-use super::{Context, Error};
 use crate::act;
 use crate::desired::backup::job;
 use crate::desired::backup::origin::{BootstrapSource, RestoreSource};
+use crate::observe::World;
 use crate::observe::job::JobOutcome;
-use crate::observe::{World, saved};
 use crate::plan::recovery::comparison;
+use crate::reconcile::job::track;
+use crate::reconcile::{Context, Error};
 
 /// Starts the Job if the recovery needs it. Returns `None` if it doesn't, or if no store is known.
 pub(super) async fn run(world: &World, context: &Context) -> Result<Option<JobOutcome>, Error> {
@@ -19,8 +19,8 @@ pub(super) async fn run(world: &World, context: &Context) -> Result<Option<JobOu
             Some(job::compare(cluster, source, lineage, "", &context.worker_image))
         }
         _ => comparison::consent_without_survivor(world).and_then(|consent| {
-            let (source, lineage) = (scheduled_store(world, context)?, saved::lineage(cluster, world.cluster_id()?));
-            Some(job::compare(cluster, &source, &lineage, consent, &context.worker_image))
+            let (source, lineage) = (scheduled_store(world, context)?, comparison::lineage_of_members(world)?);
+            Some(job::compare(cluster, &source, lineage, consent, &context.worker_image))
         }),
     };
     let Some(job) = job.filter(|_| !cluster.spec.paused) else { return Ok(None) };

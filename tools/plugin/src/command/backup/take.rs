@@ -6,10 +6,11 @@ use quorate_operator::crd::backup::Phase;
 use quorate_operator::crd::v1alpha1::EtcdBackup;
 use quorate_operator::plan::backup::schedule::new_backup;
 
-use super::follow::{self, Progress};
-use super::{schedule, stdout};
+use super::schedule;
 use crate::Error;
 use crate::arguments::WaitFlags;
+use crate::command::follow::{self, Progress};
+use crate::command::stdout;
 use crate::kube_client::KubeClient;
 
 pub async fn run(access: &KubeClient, name: &str, schedule: Option<&str>, wait_flags: WaitFlags) -> Result<(), Error> {

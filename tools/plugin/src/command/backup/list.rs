@@ -17,9 +17,10 @@ use quorate_operator::desired::backup::worker::CONTAINER;
 use quorate_operator::observe::job::{self, JOB_NAME_LABEL, JobOutcome};
 use serde_json::{Value, json};
 
-use super::follow::{self, Progress};
-use super::{schedule, stdout};
+use super::schedule;
 use crate::Error;
+use crate::command::follow::{self, Progress};
+use crate::command::stdout;
 use crate::kube_client::KubeClient;
 use crate::report::{humanize, text};
 

@@ -1,5 +1,7 @@
 //! Deletes expired backups, the recorded changes that no backup leads to, and abandoned uploads.
 
+pub mod retention;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -7,6 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
+use retention::Retention;
 
 use crate::catalogue::{
     CONCURRENT_DELETES_MAX, Entry, Error, Listing, delete, delete_prefix_except, id_of_manifest, list_error, modified,
@@ -15,7 +18,6 @@ use crate::changes::{ChunkName, Period, Survey, access_names, access_path};
 use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
 use crate::report::Failure;
-use crate::retention::{self, Retention};
 use crate::timeline::{Origin, Overview, TimelineId, tree};
 use crate::{layout, store};
 

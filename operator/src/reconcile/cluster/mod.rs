@@ -1,5 +1,7 @@
 //! Reconciles an `EtcdCluster`. Each reconcile executes at most one step.
 
+mod comparison;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,8 +14,8 @@ use rand::seq::IndexedRandom;
 use serde_json::json;
 
 use super::{
-    Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, comparison,
-    join, migration, policy, refetch, saved, user, write_cluster_status,
+    Context, Error, POLL_INTERVAL, RETRY_INTERVAL, STEP_DELAY, active_restore, adopt, auth, backups_of, join,
+    migration, policy, refetch, saved, user, write_cluster_status,
 };
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, cert_manager, rotation};

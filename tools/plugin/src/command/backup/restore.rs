@@ -4,12 +4,14 @@ use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use quorate_operator::crd::restore::Phase;
 use quorate_operator::crd::v1alpha1::{EtcdCluster, EtcdRestore, EtcdRestoreStatus};
+use quorate_operator::desired::backup::job::UndoStage;
 use serde_json::{Value, json};
 
-use super::follow::{self, Progress};
-use super::{prompt, schedule, stdout};
+use super::schedule;
 use crate::Error;
 use crate::arguments::{StateFlags, WaitFlags};
+use crate::command::follow::{self, Progress};
+use crate::command::{prompt, stdout};
 use crate::kube_client::KubeClient;
 
 pub async fn restore(
@@ -47,15 +49,11 @@ pub async fn undo(
     if !yes {
         prompt::confirm(&format!(
             "These changes are written to {name}. `kubectl logs job/{}` lists the keys.",
-            preview_job(&undo)
+            UndoStage::Preview.job_name(&undo)
         ))?;
     }
     access.patch_object::<EtcdRestore>(&undo, json!({"spec": {"confirmUndo": id}})).await?;
     wait(access, &undo, timeout, |status| status.phase == Some(Phase::Completed)).await
-}
-
-fn preview_job(undo: &str) -> String {
-    quorate_operator::desired::backup::job::UndoStage::Preview.job_name(undo)
 }
 
 fn cluster_id(cluster: &EtcdCluster) -> Result<String, Error> {
