@@ -155,7 +155,9 @@ fn decide(survivor: Option<&Survivor>, own: &[&Timeline], live: &[&Timeline], re
         }
     };
     let (best, why) = match (best, restorable) {
-        (Best::Store, None) => (Best::Unclear, format!("{why}, but `verify --latest` shows that it can't be restored")),
+        (Best::Store, None) if live.len() == 1 => {
+            (Best::Unclear, format!("{why}, but `verify --latest` shows that it can't be restored"))
+        }
         _ => (best, why),
     };
     Comparison {
@@ -250,6 +252,7 @@ mod tests {
             (vec![&own], 1, Some(7), Best::Member),
             (vec![&own], 1, None, Best::Unclear),
             (vec![&other], 9, Some(12), Best::Store),
+            (vec![&other, &other], 9, None, Best::Store),
             (vec![&own, &other], 9, None, Best::Unclear),
         ] {
             let (endpoint, timeline) = (String::new(), None);
