@@ -68,9 +68,21 @@ impl Client {
     /// Creates a client for `endpoints`. Everything else comes from the flags.
     pub async fn open_endpoints(globals: &Globals, endpoints: &[String]) -> Result<Self, Error> {
         let mut client = Self::new(globals, endpoints, false)?;
-        let deadline = Instant::now() + globals.connect_timeout();
-        client.log_in_until(deadline).await.map_err(|error| Error::Login(Box::new(error)))?;
+        if client.login.is_some() {
+            client.first_login(globals.connect_timeout()).await.map_err(|error| Error::Login(Box::new(error)))?;
+        }
         Ok(client)
+    }
+
+    /// etcd's client gives the connection and the login one dial timeout together. But a busy member can need longer to
+    /// hash the password, so here the login has as much time as any other request.
+    async fn first_login(&mut self, dial_timeout: Duration) -> Result<(), Error> {
+        let dial_deadline = Instant::now() + dial_timeout;
+        if let Err(error) = self.connect_until(dial_deadline).await {
+            self.warn_of_failure(AuthenticateRequest::PATH, 0, &error);
+            return Err(error);
+        }
+        self.log_in_until(self.deadline().max(dial_deadline)).await
     }
 
     /// Creates a client that logs in with its first RPC. Its logins fail fast on a member without a leader.
@@ -411,8 +423,21 @@ mod tests {
         assert!(matches!(error, Error::Deadline(Some(_))), "{error:?}");
     }
 
+    #[tokio::test]
+    async fn login_may_outlast_the_dial_timeout() {
+        const WRONG: &str = "etcdserver: authentication failed, invalid user ID or password";
+        let (endpoint, _) = start_slow_server(WRONG, Duration::from_secs(3)).await;
+        let flags = Flags::parse_from(["etcdctl", "--user=a:b", "--command-timeout=1h"]);
+        let error = Client::open_endpoints(&flags.globals, &[endpoint]).await.err().unwrap();
+        assert!(matches!(&error, Error::Login(cause) if cause.message() == Some(WRONG)), "{error:?}");
+    }
+
     /// Starts a server that fails every RPC with this message. Returns its address and a request counter.
     async fn start_failing_server(text: &'static str) -> (String, Arc<AtomicUsize>) {
+        start_slow_server(text, Duration::ZERO).await
+    }
+
+    async fn start_slow_server(text: &'static str, delay: Duration) -> (String, Arc<AtomicUsize>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         let calls = Arc::new(AtomicUsize::new(0));
@@ -425,6 +450,7 @@ mod tests {
                     async move {
                         // A server that doesn't read the request would reset the stream.
                         let _ = request.into_body().collect().await;
+                        sleep(delay).await;
                         Ok::<_, Infallible>(Status::unavailable(text).into_http::<Full<Bytes>>())
                     }
                 });

@@ -135,7 +135,7 @@ impl Globals {
         Ok(Output { format: Format::parse(&self.write_out)?, style })
     }
 
-    /// Returns the timeout for connecting and logging in.
+    /// Returns the timeout for connecting.
     pub fn connect_timeout(&self) -> Duration {
         if self.dial_timeout.is_zero() { NO_TIMEOUT } else { self.dial_timeout }
     }
