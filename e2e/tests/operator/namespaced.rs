@@ -105,6 +105,9 @@ async fn recoveries_use_the_best_data_and_need_only_the_name_of_a_schedule() {
         &kubernetes,
         "disasters" => timelines::one_backup_survives_three_deletions_of_the_namespace,
         "survivor" => timelines::survivor_is_compared_with_the_store,
+        "lagging" => timelines::survivor_that_lags_behind_one_of_the_stores_waits_for_a_restore,
+        "minority" => timelines::one_of_three_retained_pvcs_is_recovered_with_consent,
+        "snapshot" => timelines::pvcs_from_a_volume_snapshot_serve_no_client_while_the_store_has_more,
         "fail-back" => timelines::fail_back_waits_instead_of_starting_from_stale_pvcs,
         "plugin" => timelines::plugin_lists_undoes_and_restores,
     )

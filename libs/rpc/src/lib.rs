@@ -8,6 +8,7 @@
 mod call;
 mod connection;
 pub mod metrics;
+pub mod timeline;
 pub mod txn;
 
 pub use call::Call;

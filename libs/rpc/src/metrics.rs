@@ -29,6 +29,15 @@ pub fn label<'a>(text: &'a str, name: &str, label: &str) -> Option<&'a str> {
     Some(value)
 }
 
+pub fn auth_revision(text: &str) -> Option<u64> {
+    value(text, "etcd_debugging_auth_revision").map(|value| value as u64)
+}
+
+/// Returns the name of a Quorate member's timeline, as `CLUSTER_ID[-NONCE]`.
+pub fn timeline(text: &str) -> Option<&str> {
+    label(text, "quorate_server_timeline", "timeline")
+}
+
 /// Returns the end of a Quorate member's Raft log.
 pub fn last_entry(text: &str) -> Option<Position> {
     let part = |name: &str| value(text, &format!("quorate_server_last_entry_{name}")).map(|value| value as u64);

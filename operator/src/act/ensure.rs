@@ -18,7 +18,7 @@ use crate::observe::cache::{self, Caches};
 use crate::observe::saved;
 use crate::observe::{EtcdState, Member, World};
 use crate::plan::membership::pods;
-use crate::plan::recovery::from_pvcs;
+use crate::plan::recovery::{comparison, from_pvcs};
 use crate::plan::storage::replacement;
 use crate::plan::storage::{deleted_pvc, offline_expansion};
 
@@ -163,11 +163,18 @@ pub async fn sync_pod_monitor(client: &Client, namespace: &str, world: &World) -
 /// Updates the metadata of a member's PVC. The owner reference decides whether the PVC is deleted with the cluster. An
 /// annotation records which cluster's data it holds.
 async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> kube::Result<()> {
+    const OUTDATED: [&str; 2] = [label::SUPERSEDED, label::FOUND_AT_REVISION];
     let Some(volume) = &member.pvc else { return Ok(()) };
     // This cluster is still bootstrapping from PVCs that an earlier cluster left behind. Don't take ownership of them
     // yet: if the user deletes the EtcdCluster to retry, Kubernetes would delete the PVCs too.
     if from_pvcs::is_in_progress(world) {
-        return Ok(());
+        return match comparison::revision_of_pvcs(world) {
+            Some(revision) if !volume.annotations().contains_key(label::FOUND_AT_REVISION) => {
+                let annotations = json!({label::FOUND_AT_REVISION: revision.to_string()});
+                patch_metadata(client, volume, json!({"annotations": annotations})).await
+            }
+            _ => Ok(()),
+        };
     }
     // The first member's PVC must be safe before the client Service selects its pod, later in this reconcile.
     let owners = match world.etcd.view() {
@@ -184,12 +191,14 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
     let is_annotated =
         [label::DATA_OF, label::REQUESTED_STORAGE, label::STARTED_FROM, label::LINEAGE].iter().all(is_current)
-            && !volume.annotations().contains_key(label::SUPERSEDED);
+            && !OUTDATED.iter().any(|key| volume.annotations().contains_key(*key));
     if volume.owner_references() == owners && is_annotated {
         return Ok(());
     }
     let mut metadata = json!({"ownerReferences": owners, "annotations": wanted});
-    metadata["annotations"][label::SUPERSEDED] = Value::Null;
+    for key in OUTDATED {
+        metadata["annotations"][key] = Value::Null;
+    }
     patch_metadata(client, volume, metadata).await
 }
 

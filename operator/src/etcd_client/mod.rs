@@ -68,10 +68,15 @@ impl Error {
     /// Returns true if connecting failed for a reason other than ECONNREFUSED. The member may then be healthy but
     /// partitioned from the operator.
     pub fn may_be_partitioned(&self) -> bool {
+        matches!(self, Self::Connect { .. }) && !self.is_refused()
+    }
+
+    /// Returns true if nothing listens at the member's port.
+    pub fn is_refused(&self) -> bool {
         let Self::Connect { source, .. } = self else { return false };
         let first: &(dyn std::error::Error + 'static) = source;
         let mut causes = std::iter::successors(Some(first), |cause| cause.source());
-        !causes.any(|cause| {
+        causes.any(|cause| {
             cause.downcast_ref::<io::Error>().map(io::Error::kind) == Some(io::ErrorKind::ConnectionRefused)
         })
     }

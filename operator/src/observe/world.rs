@@ -10,6 +10,7 @@ use kube::ResourceExt;
 
 use super::fleet::Fleet;
 use super::follower::MirrorReport;
+use super::job::JobOutcome;
 use super::members::etcd::{ClusterView, EtcdState, MemberEntry};
 use super::pod;
 use crate::certificates::Certificates;
@@ -61,8 +62,10 @@ pub struct World {
     pub platform: Platform,
     /// Data that the first member starts from.
     pub bootstrap_source: BootstrapSource,
-    /// The Job that compares retained PVCs or a survivor with the store, if a recovery needs it.
-    pub comparison: Option<super::job::JobOutcome>,
+    /// The Job that compares retained PVCs with the store, if a recovery needs it.
+    pub pvc_comparison: Option<JobOutcome>,
+    /// The Jobs that compare a survivor with the store of each schedule, by the name of the schedule.
+    pub survivor_comparisons: BTreeMap<String, JobOutcome>,
     pub certificates: Certificates,
     /// Random name for a new member. No existing member has it.
     pub new_member_name: String,

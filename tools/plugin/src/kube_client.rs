@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Resource, ResourceExt};
 use quorate_operator::crd::label;
@@ -108,6 +108,11 @@ impl KubeClient {
         let parameters = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         let created = self.api::<K>().create(&parameters, object).await;
         created.map_err(|error| self.api_error::<K>("create", error))
+    }
+
+    pub async fn delete<K: Kind>(&self, name: &str) -> Result<(), Error> {
+        let deleted = self.api::<K>().delete(name, &DeleteParams::background()).await;
+        deleted.map(drop).map_err(|error| self.api_error::<K>("delete", error))
     }
 
     /// Lists the objects of one kind, without those that can't be decoded.

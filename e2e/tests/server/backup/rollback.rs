@@ -178,6 +178,18 @@ async fn rollback_is_noticed_if_cluster_passes_the_recorded_revision_while_recor
 }
 
 #[tokio::test]
+async fn member_is_compared_with_the_history_that_a_restore_would_give() {
+    let (fixture, cluster) = rolled_back().await;
+    let recorder = Recorder::start(&fixture, &endpoints(&cluster)).await;
+    recorder.until("the need for a backup", |status| status["noBackupAt"].is_string()).await;
+    let last = write(&mut cluster.client().await.unwrap(), "new=1").await;
+    recorder.reaches(last).await;
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let compared = fixture.succeeds(&format!("compare {}", endpoints(&cluster))).await["compared"].take();
+    assert!(compared["best"] == "member" && compared["store"]["revision"] == last, "{compared}");
+}
+
+#[tokio::test]
 async fn restore_warns_only_of_the_history_that_it_restores() {
     let (fixture, cluster) = rolled_back().await;
     let warning = async |choice: &str| {

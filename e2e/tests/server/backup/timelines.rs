@@ -39,6 +39,15 @@ async fn compare_alone(fixture: &Fixture, cluster: &mut Cluster, at: usize) -> V
     report["compared"]["best"].take()
 }
 
+async fn wait_for_users(fixture: &Fixture, timeline: &Value) {
+    let states = fixture.path(&format!("store/changes/{}/access", timeline.as_str().unwrap()));
+    let is_stored = |entry: std::io::Result<std::fs::DirEntry>| !entry.unwrap().path().to_str().unwrap().contains('#');
+    let has_state = async || {
+        Ok(Check::from_result(states.read_dir().is_ok_and(|mut all| all.any(is_stored)).then_some(()).ok_or("none")))
+    };
+    wait::until("the recorded users", WAIT_TIMEOUT, has_state).await.unwrap();
+}
+
 /// Stops the only member, and returns a copy of its data directory.
 async fn copy_data_dir(cluster: &mut Cluster) -> PathBuf {
     let (dir, copy) = (cluster.members()[0].data_dir(), cluster.dir().join("copy"));
@@ -92,6 +101,7 @@ async fn cluster_that_started_on_an_empty_disk_is_never_taken_for_the_real_one()
     std::fs::remove_dir_all(cluster.member(0).data_dir()).unwrap();
     cluster.launch_all().await.unwrap();
     write(&mut cluster.client().await.unwrap(), "new=1 new=2 new=3").await;
+    assert_eq!(fixture.succeeds(&format!("compare {}", endpoints(&cluster))).await["compared"]["best"], "unclear");
     let report = fixture.succeeds(&take).await;
     assert!(report["backup"]["clusterId"] == real["clusterId"] && report["liveTimelines"] == 2, "{report}");
 
@@ -128,6 +138,8 @@ async fn forced_recovery_reuses_no_revision_and_needs_no_new_backup() {
     cluster.member(0).terminate().await.unwrap();
     let lost = write(&mut cluster.members()[1].client().await.unwrap(), "lost=1").await;
     fixture.wait_for_verify(&format!("--at-revision={lost}")).await;
+    // A member's WAL shows that an entry is committed only once it has the next.
+    cluster.members()[2].client().await.unwrap().lease_grant(3600, None).await.unwrap();
     for at in [1, 2] {
         cluster.member(at).kill().unwrap();
     }
@@ -149,6 +161,47 @@ async fn forced_recovery_reuses_no_revision_and_needs_no_new_backup() {
     fixture.succeeds(&format!("undo --prefix=common --at-revision={last} --yes {}", endpoints(&cluster))).await;
     assert_eq!(fixture.succeeds(&take).await["liveTimelines"], 1);
     assert_eq!(restore(&fixture, "").await.1, "common=1 new=1");
+}
+
+#[tokio::test]
+async fn proposals_of_a_deposed_leader_are_not_taken_for_the_recorded_writes() {
+    // A leader appends proposals for this long after its followers have stopped.
+    let builder = Cluster::builder(Flavour::Quorate, 3).flag("--election-timeout=4000");
+    let (fixture, mut cluster) = (Fixture::new(), builder.start().await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    cluster.transfer_leadership(0).await.unwrap();
+    let client = cluster.members()[0].client().await.unwrap();
+    for at in [1, 2] {
+        cluster.member(at).running().unwrap().pause().unwrap();
+    }
+    let propose = async |key: &str| client.clone().put(key, "", None).await.unwrap_err();
+    tokio::join!(propose("failed1"), propose("failed2"));
+    cluster.kill_all().unwrap();
+    for at in [1, 2] {
+        cluster.launch(at).unwrap();
+    }
+    cluster.member(1).ready().await.unwrap();
+    let _recorder = fixture.record(&format!("--endpoints={} --interval-ms=100", cluster.endpoints().join(","))).await;
+    let recorded = write(&mut cluster.members()[1].client().await.unwrap(), "a=1 a=2").await;
+    fixture.wait_for_verify(&format!("--at-revision={recorded}")).await;
+    for at in [1, 2] {
+        cluster.member(at).kill().unwrap();
+    }
+    assert_eq!(compare_alone(&fixture, &mut cluster, 0).await, "store");
+
+    cluster.member(0).flag("--force-new-cluster");
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    let forced = contents(&mut cluster.members()[0].client().await.unwrap()).await;
+    assert_eq!(forced, "failed1= failed2=");
+    let is_refused = async || {
+        let output = fixture.cli.run(&fixture.args("verify --latest")).await?;
+        Ok(if output.stdout.contains("other writes") { Check::Ready(()) } else { Check::Pending(output.stdout) })
+    };
+    wait::until("the origin of the forced member", WAIT_TIMEOUT, is_refused).await.unwrap();
+    fixture.fails(&format!("restore {}", target_flags(&unstarted())), "ChangesMissing").await;
+    fixture.succeeds(&format!("take --endpoints={}", cluster.members()[0].client_url())).await;
+    assert_eq!(restore(&fixture, "").await.1, forced);
 }
 
 /// The copy has a write that the recorder has missed, or lacks one that it has stored.
@@ -199,6 +252,77 @@ async fn member_that_went_back_before_it_was_forced_is_not_joined_to_the_abandon
     };
     wait::until("the marked rollback", WAIT_TIMEOUT, is_refused).await.unwrap();
     assert_eq!(fixture.cli.run(&restore).await.unwrap().code, 1);
+}
+
+#[tokio::test]
+async fn member_that_has_just_been_forced_is_compared_with_its_earlier_timeline() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    let compare = format!("compare {}", endpoints(&cluster));
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let copy = copy_data_dir(&mut cluster).await;
+    cluster.launch_all().await.unwrap();
+    record(&fixture, &cluster, "lost=1").await;
+    return_to(&mut cluster, &copy);
+    cluster.member(0).flag("--force-new-cluster");
+    cluster.launch_all().await.unwrap();
+    assert_eq!(fixture.succeeds(&compare).await["compared"]["best"], "store");
+    write(&mut cluster.client().await.unwrap(), "new=1 new=2").await;
+    assert_eq!(fixture.succeeds(&compare).await["compared"]["best"], "unclear");
+}
+
+#[tokio::test]
+async fn member_that_lacks_only_a_change_of_users_is_behind_the_store() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    let taken = fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let copy = copy_data_dir(&mut cluster).await;
+    cluster.launch_all().await.unwrap();
+    cluster.client().await.unwrap().user_add("new", "password", None).await.unwrap();
+    let recorder = fixture.record(&format!("--interval-ms=100 {}", endpoints(&cluster))).await;
+    wait_for_users(&fixture, &taken["backup"]["timeline"]).await;
+    drop(recorder);
+    return_to(&mut cluster, &copy);
+    cluster.launch_all().await.unwrap();
+    let compared = fixture.succeeds(&format!("compare {}", endpoints(&cluster))).await["compared"].take();
+    assert!(compared["best"] == "store" && compared["why"].to_string().contains("users"), "{compared}");
+}
+
+#[tokio::test]
+async fn store_with_a_gap_is_not_preferred_to_a_member() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let copy = copy_data_dir(&mut cluster).await;
+    cluster.launch_all().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    let compacted = write(&mut client, "a=1 a=2 a=3").await;
+    client.compact(compacted, None).await.unwrap();
+    let recorder = fixture.record(&format!("--interval-ms=100 {}", endpoints(&cluster))).await;
+    let last = write(&mut client, "a=4").await;
+    let is_stored = async || {
+        let listed = fixture.succeeds("list").await;
+        Ok(Check::from_result((listed["recorded"][0]["revision"] == last).then_some(()).ok_or(listed)))
+    };
+    wait::until("the last write", WAIT_TIMEOUT, is_stored).await.unwrap();
+    drop(recorder);
+    return_to(&mut cluster, &copy);
+    cluster.launch_all().await.unwrap();
+    let compared = fixture.succeeds(&format!("compare {}", endpoints(&cluster))).await["compared"].take();
+    assert!(compared["best"] == "unclear" && compared["why"].to_string().contains("can't be restored"), "{compared}");
+}
+
+#[tokio::test]
+async fn undo_does_not_guess_the_branch_of_a_cluster() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    let take = format!("take {}", endpoints(&cluster));
+    let copy = copy_data_dir(&mut cluster).await;
+    cluster.launch_all().await.unwrap();
+    write(&mut cluster.client().await.unwrap(), "key=1 key=original").await;
+    fixture.succeeds(&take).await;
+    return_to(&mut cluster, &copy);
+    cluster.launch_all().await.unwrap();
+    write(&mut cluster.client().await.unwrap(), "key=copy").await;
+    fixture.succeeds(&format!("{take} --branch=copy")).await;
+    write(&mut cluster.client().await.unwrap(), "key other=1 other=2").await;
+    fixture.fails(&format!("undo --prefix=key --yes {}", endpoints(&cluster)), "BackupAmbiguous").await;
 }
 
 #[tokio::test]
@@ -260,13 +384,7 @@ async fn password_that_a_restore_has_set_survives_the_next_restore() {
     std::fs::write(fixture.path("password"), "new").unwrap();
     let (first, report) = start_with(&fixture, "restore --root-password-file=@/password").await;
     let _recorder = fixture.record(&format!("--user=root:new --interval-ms=100 {}", endpoints(&first))).await;
-    let states =
-        fixture.path(&format!("store/changes/{}/access", report["restored"]["newClusterId"].as_str().unwrap()));
-    let is_stored = |entry: std::io::Result<std::fs::DirEntry>| !entry.unwrap().path().to_str().unwrap().contains('#');
-    let has_state = async || {
-        Ok(Check::from_result(states.read_dir().is_ok_and(|mut all| all.any(is_stored)).then_some(()).ok_or("none")))
-    };
-    wait::until("the recorded users", WAIT_TIMEOUT, has_state).await.unwrap();
+    wait_for_users(&fixture, &report["restored"]["newClusterId"]).await;
     let (second, _) = start_with(&fixture, "restore").await;
     fixture.succeeds(&format!("take --user=root:new {}", endpoints(&second))).await;
 }

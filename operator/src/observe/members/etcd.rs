@@ -109,6 +109,8 @@ pub struct EndpointStatus {
     pub in_use_bytes: i64,
     /// Current MVCC revision.
     pub revision: i64,
+    /// Revision of the users and roles. Read only without quorum.
+    pub auth_revision: Option<u64>,
     /// Raft applied index.
     pub applied: u64,
     /// Raft commit index, as known to this member.

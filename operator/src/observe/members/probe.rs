@@ -7,7 +7,6 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use quorate_format::etcd_error;
 use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
-use quorate_proto::timeline::Timeline;
 use rustls::ClientConfig;
 use tonic::Response;
 
@@ -50,6 +49,10 @@ pub async fn probe_cluster(
         let errors = "no member can serve the operator's login".to_owned();
         return (EtcdState::Unavailable(ProbeFailure { errors, statuses, ..ProbeFailure::default() }), connections);
     }
+    let listens = |(target, response): (_, &Result<_, Error>)| {
+        (!response.as_ref().is_err_and(Error::is_refused)).then_some(target)
+    };
+    let listening = Vec::from_iter(targets.iter().zip(&responses).filter_map(listens));
     let mut view = ClusterView::default();
     let mut list = None;
     let mut errors = Vec::new();
@@ -71,7 +74,7 @@ pub async fn probe_cluster(
         }
     }
     let Some(list) = list else {
-        add_last_entries(targets, &mut view.statuses).await;
+        add_metrics(&listening, &mut view.statuses).await;
         return (
             EtcdState::Unavailable(ProbeFailure {
                 errors: [view.errors, errors].concat().join("; "),
@@ -97,12 +100,13 @@ pub async fn probe_cluster(
     (EtcdState::Available(view), connections)
 }
 
-/// Adds the end of each member's Raft log, by which disaster recovery compares the survivors and the store.
-async fn add_last_entries(targets: &[MemberEndpoint], statuses: &mut BTreeMap<u64, EndpointStatus>) {
-    let responds = |target: &&MemberEndpoint| statuses.values().any(|status| status.member == target.member);
-    let scrapes = targets.iter().filter(responds).map(scrape::status);
-    for (id, scraped) in join_all(scrapes).await.into_iter().flatten() {
-        statuses.entry(id).and_modify(|status| status.last_entry = scraped.last_entry);
+/// Adds what only the metrics show, for disaster recovery. A member that has restarted without a quorum serves nothing
+/// else, but it may have the newest Raft log.
+async fn add_metrics(targets: &[&MemberEndpoint], statuses: &mut BTreeMap<u64, EndpointStatus>) {
+    for (id, scraped) in join_all(targets.iter().copied().map(scrape::status)).await.into_iter().flatten() {
+        let (last_entry, auth_revision) = (scraped.last_entry, scraped.auth_revision);
+        let status = statuses.entry(id).or_insert(scraped);
+        (status.last_entry, status.auth_revision) = (last_entry, auth_revision);
     }
 }
 
@@ -175,8 +179,7 @@ async fn probe_member(
 fn convert_status(member: &str, response: Response<StatusResponse>) -> EndpointStatus {
     let rebuilt_at = response.metadata().get(etcd_error::STORE_REBUILT_HEADER);
     let store_rebuilt_at = rebuilt_at.and_then(|text| Timestamp::from_second(text.to_str().ok()?.parse().ok()?).ok());
-    let timeline = response.metadata().get_bin(Timeline::HEADER).and_then(|value| value.to_bytes().ok());
-    let nonce = timeline.and_then(|bytes| <Timeline as prost::Message>::decode(bytes).ok()).map_or(0, |one| one.nonce);
+    let nonce = quorate_rpc::timeline::from_status(&response).map_or(0, |timeline| timeline.nonce);
     let status = response.into_inner();
     let reports = |what| status.errors.iter().any(|error| error.ends_with(what));
     let header = status.header.unwrap_or_default();
@@ -193,6 +196,7 @@ fn convert_status(member: &str, response: Response<StatusResponse>) -> EndpointS
         committed: status.raft_index,
         term: status.raft_term,
         last_entry: None,
+        auth_revision: None,
         has_corrupt_store: reports(etcd_error::CORRUPT_STORE),
         has_corrupt_wal: reports(etcd_error::CORRUPT_WAL),
         store_rebuilt_at,

@@ -1,7 +1,7 @@
 //! Reads a member's position in the Raft log from its metrics port, which needs no login.
 //!
-//! The Status RPC needs a login, and a login needs quorum. Disaster recovery must choose the survivor without either.
-//! That RPC also lacks the log's last entry.
+//! Without a quorum, a member accepts no login, and after a restart it serves no RPC at all. Disaster recovery must
+//! choose the survivor all the same. The Status RPC also lacks the log's last entry.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::etcd_client::MemberEndpoint;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Returns the member's id, and a status with only its name, its role, and how far its log and its store reach.
+/// Returns the member's id, and a status with only its name, its cluster, its role, and how far its log and its store reach.
 pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
     let address = SocketAddr::new(target.address, METRICS_PORT.try_into().ok()?);
     let address = Address::parse(&address.to_string(), false).ok()?;
@@ -28,7 +28,10 @@ pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
 
 fn parse(member: &str, text: &str) -> Option<(u64, EndpointStatus)> {
     let id = metrics::label(text, "etcd_server_id", "server_id")?;
+    let cluster_id = metrics::timeline(text).and_then(|name| u64::from_str_radix(name.split('-').next()?, 16).ok());
     let status = EndpointStatus {
+        cluster_id: cluster_id.unwrap_or_default(),
+        auth_revision: metrics::auth_revision(text),
         last_entry: metrics::last_entry(text),
         revision: metrics::value(text, "etcd_debugging_mvcc_current_revision").unwrap_or_default() as i64,
         applied: metrics::value(text, "etcd_server_proposals_applied_total").unwrap_or_default() as u64,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use quorate_backup_report::comparison::{Best, Comparison};
+use quorate_backup_report::comparison::{Best, Comparison, Progress};
 
 use super::{from_pvcs, quorum_loss};
 use crate::crd::condition::Reason;
@@ -31,6 +31,15 @@ fn lineage(pvc: &PersistentVolumeClaim) -> Option<&str> {
     pvc.annotations().get(label::LINEAGE).map(String::as_str)
 }
 
+/// Returns the revision at which the members on retained PVCs first had a quorum. Leases expire while they wait, so their
+/// current revision would pass that of the store.
+pub fn revision_of_pvcs(world: &World) -> Option<i64> {
+    lineage_of_pvcs(world)?;
+    let current = world.etcd.view()?.statuses.values().map(|status| status.revision).max();
+    let pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
+    pvcs.filter_map(|pvc| pvc.annotations().get(label::FOUND_AT_REVISION)?.parse().ok()).chain(current).min()
+}
+
 /// Returns the user's consent, if the operator is about to choose a survivor by itself.
 pub fn consent_without_survivor(world: &World) -> Option<&str> {
     let recovery = world.cluster.spec.recovery.as_ref().filter(|recovery| recovery.survivor.is_none())?;
@@ -46,24 +55,20 @@ pub fn hold_pvcs(world: &World) -> Option<Decision> {
     lineage_of_pvcs(world).filter(|_| world.members.is_empty() || world.etcd.view().is_some())?;
     let compared = match &world.bootstrap_source {
         BootstrapSource::Missing(missing) => Err(format!("they can't be compared with the store: {}", missing.why)),
-        _ => result(world.comparison.as_ref().unwrap_or(&JobOutcome::Absent)),
+        _ => result(world.pvc_comparison.as_ref().unwrap_or(&JobOutcome::Absent)),
     };
-    let discard = from_pvcs::delete_command(world);
+    let keep = "To use the store and keep these PVCs, create this EtcdCluster again with bootstrap.restore";
     let advice = match compared {
         Ok(Comparison { best: Best::Member, store, .. }) => {
-            let own = world.etcd.view()?.statuses.values().map(|status| status.revision).max()?;
+            let own = revision_of_pvcs(world)?;
             let stored = store.map(|end| end.revision).filter(|stored| *stored > own)?;
-            format!(
-                "the store has revision {stored}, and they have {own}. To start from the store, delete this EtcdCluster, \
-                 run {discard}, and create it again"
-            )
+            format!("the store has revision {stored}, and they have {own}. {keep}")
         }
+        // Only for this result has the Job checked that the store can be restored.
         Ok(Comparison { best: Best::Store, why, .. }) => {
-            format!("{why}. To start from the store, discard their data: {discard}")
+            format!("{why}. To start from the store, discard their data: {}", from_pvcs::delete_command(world))
         }
-        Ok(Comparison { best: Best::Unclear, why, .. }) => {
-            format!("{why}. To use the store and keep these PVCs, create this EtcdCluster again with bootstrap.restore")
-        }
+        Ok(Comparison { best: Best::Unclear, why, .. }) => format!("{why}. {keep}"),
         Err(why) => why,
     };
     let message = format!(
@@ -80,19 +85,18 @@ pub(super) fn hold_survivor(
     statuses: &BTreeMap<u64, EndpointStatus>,
 ) -> Option<Decision> {
     let status = statuses.get(&survivor.id()?).filter(|status| status.revision > 0)?;
-    // A forced recovery commits the rest of the log, and an entry adds at most one revision.
     let unapplied = status.last_entry.map_or(status.committed, |last| last.index).saturating_sub(status.applied);
-    let highest = status.revision.saturating_add_unsigned(unapplied);
-    let restore = "To restore the store's last state, create an EtcdRestore with origin.scheduleName";
-    let why = match result(world.comparison.as_ref()?) {
-        Ok(Comparison { best: Best::Member, store, .. }) => {
-            let stored = store.map(|end| end.revision).filter(|stored| *stored > highest)?;
-            format!("the store has revision {stored}, and it has at most {highest}. {restore}")
-        }
-        Ok(Comparison { best: Best::Store, why, .. }) => format!("{why}. {restore}"),
-        Ok(Comparison { best: Best::Unclear, why, .. }) => why,
-        Err(why) => why,
-    };
+    let progress = Progress { revision: status.revision, auth_revision: status.auth_revision, unapplied };
+    let why = world.survivor_comparisons.iter().find_map(|(schedule, outcome)| {
+        let why = match result(outcome) {
+            Ok(Comparison { best: Best::Member, store, .. }) => {
+                store.filter(|end| end.compare(progress) != Best::Member)?.describe("it", progress)
+            }
+            Ok(Comparison { why, .. }) => why,
+            Err(why) => return Some(format!("{why} (schedule {schedule})")),
+        };
+        Some(format!("{why}. To restore that state, create an EtcdRestore with origin.scheduleName: {schedule}"))
+    })?;
     let name = survivor.name();
     let message = format!(
         "{name} doesn't start a new cluster yet, because {why}. To continue with its data regardless, set \
@@ -120,26 +124,27 @@ pub(super) mod tests {
     use super::*;
     use crate::plan::fixture::guards::*;
 
-    pub fn compared(best: &str, revision: i64) -> Option<JobOutcome> {
+    pub fn compared(best: &str, revision: i64) -> JobOutcome {
         let store = json!({"timeline": "c1", "revision": revision, "time": "2026-01-01T00:00:00Z"});
-        Some(JobOutcome::Succeeded(Some(json!({"compared": {"best": best, "why": "the reason", "store": store}}))))
+        JobOutcome::Succeeded(Some(json!({"compared": {"best": best, "why": "the reason", "store": store}})))
     }
 
     #[test]
-    fn survivor_waits_while_the_store_may_have_more_than_its_log() {
+    fn survivor_waits_while_a_store_has_more_than_it_has_applied() {
         let mut world = world_with(&[Voters(3), Down(1), Down(2), NoQuorum]);
         let status = status_mut(&mut world, 0);
         (status.revision, status.applied, status.last_entry) = (10, 20, "2:22".parse().ok());
         let statuses = failure_mut(&mut world).statuses.clone();
-        for (comparison, expected) in [
-            (None, None),
-            (compared("member", 12), None),
-            (compared("member", 13), Some("has revision 13, and it has at most 12")),
-            (compared("store", 5), Some("the reason")),
-            (Some(JobOutcome::Absent), Some("a Job checks")),
-            (Some(JobOutcome::Failed(Default::default())), Some("can't be read")),
+        for (outcomes, expected) in [
+            (vec![], None),
+            (vec![compared("member", 10)], None),
+            (vec![compared("member", 11)], Some("10 and 2 unapplied log entries, and the store has revision 11")),
+            (vec![compared("member", 10), compared("member", 13)], Some("origin.scheduleName: second")),
+            (vec![compared("store", 5)], Some("the reason")),
+            (vec![JobOutcome::Absent], Some("a Job checks")),
+            (vec![JobOutcome::Failed(Default::default())], Some("can't be read")),
         ] {
-            world.comparison = comparison;
+            world.survivor_comparisons = ["first", "second"].map(str::to_owned).into_iter().zip(outcomes).collect();
             let message = hold_survivor(&world, &world.members[0], &statuses).map(|held| held.summary.message);
             assert_eq!(message.as_ref().map(|text| text.contains(expected.unwrap())), expected.map(|_| true));
         }

@@ -8,7 +8,7 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 
-use super::comparison;
+use super::{comparison, quorum_loss};
 use crate::crd::bootstrap::Volumes;
 use crate::crd::condition::Reason;
 use crate::crd::label;
@@ -223,6 +223,8 @@ pub fn wait(world: &World, why: &str) -> Option<Decision> {
     let mut message = format!("waiting for a quorum of the earlier members{why}");
     if cluster_ids(world).len() > 1 {
         message += &format!(". Their PVCs have the data of different clusters. {CHOOSE_PVCS_ADVICE}");
+    } else if let Some(id) = id_without_quorum(world) {
+        message += &format!(". {}", quorum_loss::consent_instructions_for(world, id));
     } else if world.members.iter().all(|member| !member.has_live_pvc() && member.retained_pv().is_none()) {
         message += ". Their PVCs were deleted: to start without them, delete this EtcdCluster and create it again";
     } else if world.cluster.spec.kept_volumes().is_none() && is_overdue(world) {
@@ -244,7 +246,7 @@ fn is_overdue(world: &World) -> bool {
 /// Returns the cluster ids that the members report.
 fn cluster_ids(world: &World) -> BTreeSet<u64> {
     match &world.etcd {
-        // A status that was scraped from a member's metrics has no cluster id.
+        // etcd's metrics don't show the cluster id.
         EtcdState::Unavailable(failure) => {
             failure.statuses.values().map(|status| status.cluster_id).filter(|id| *id != 0).collect()
         }
@@ -252,12 +254,18 @@ fn cluster_ids(world: &World) -> BTreeSet<u64> {
     }
 }
 
-/// Returns the cluster id if the members recreated from PVCs have started but have no quorum. Recording the id in the
-/// status enables disaster recovery.
-pub fn cluster_id(world: &World) -> Option<u64> {
+/// Returns the cluster id if the members recreated from PVCs have started but have no quorum.
+fn id_without_quorum(world: &World) -> Option<u64> {
     let (_, ids) = (pending_spec(world)?, cluster_ids(world));
     let is_final = ids.len() == 1 && !is_creating_members(world) && pods::starting(world).next().is_none();
     ids.first().copied().filter(|_| is_final)
+}
+
+/// Returns the cluster id to record in the status without a quorum, which enables disaster recovery. It also ends the
+/// comparison of the PVCs with the store, so with a store, it waits for the user's consent.
+pub fn cluster_id(world: &World) -> Option<u64> {
+    let id = id_without_quorum(world)?;
+    (comparison::lineage_of_pvcs(world).is_none() || quorum_loss::has_consent_for(world, id)).then_some(id)
 }
 
 #[cfg(test)]
@@ -319,7 +327,7 @@ mod tests {
         let mut world = sim.world();
         for (best, is_used) in [(None, false), (Some("store"), false), (Some("unclear"), false), (Some("member"), true)]
         {
-            world.comparison = best.and_then(|best| super::comparison::tests::compared(best, 1));
+            world.pvc_comparison = best.map(|best| super::comparison::tests::compared(best, 1));
             assert_eq!(crate::plan::next(&world).step.is_some(), is_used, "{best:?}");
         }
         recreate_cluster(&mut sim, json!({"volumes": {}}));
@@ -331,11 +339,26 @@ mod tests {
         world.cluster.status = Some(EtcdClusterStatus::default());
         let own = world.etcd.view().unwrap().statuses.values().map(|status| status.revision).max().unwrap();
         for (stored, has_formed) in [(own + 1, false), (own, true)] {
-            world.comparison = super::comparison::tests::compared("member", stored);
+            world.pvc_comparison = Some(super::comparison::tests::compared("member", stored));
             let status = crate::status::compute(&world, &crate::plan::next(&world));
             assert_eq!(status.cluster_id.is_some(), has_formed, "{:?}", status.message);
             assert!(!pods::has_served_clients(&world, &world.members[0]));
         }
+
+        // Expired leases have raised the revision since.
+        let annotations = world.members[0].pvc.as_mut().unwrap().annotations_mut();
+        annotations.insert(label::FOUND_AT_REVISION.to_owned(), (own - 1).to_string());
+        assert!(super::comparison::hold_pvcs(&world).is_some());
+
+        // A loss of the quorum doesn't end the comparison, but the user's consent does.
+        let statuses = world.etcd.view().unwrap().statuses.clone();
+        world.etcd = EtcdState::Unavailable(ProbeFailure { statuses, ..ProbeFailure::default() });
+        world.now += SignedDuration::from_hours(1);
+        let consent = format!("{:x}-1", sim.cluster_id);
+        assert!(from_pvcs::cluster_id(&world).is_none());
+        assert!(from_pvcs::wait(&world, "").unwrap().summary.message.contains(&consent));
+        world.cluster.spec.recovery = from_json(json!({"consent": consent}));
+        assert_eq!(from_pvcs::cluster_id(&world), Some(sim.cluster_id));
     }
 
     #[test]

@@ -24,27 +24,38 @@ fn recovering(message: String) -> Summary {
 
 /// Returns the required value of `spec.recovery.consent`: the cluster id, and a counter that makes each consent
 /// single-use.
-fn consent(world: &World) -> Option<String> {
-    let before = world.cluster.status.as_ref()?.recovery.as_ref().map_or(0, |recovery| recovery.number);
-    Some(format!("{:x}-{}", world.cluster_id()?, before + 1))
+fn consent(world: &World, cluster_id: u64) -> String {
+    let before = world.cluster.status.as_ref().and_then(|status| status.recovery.as_ref());
+    format!("{cluster_id:x}-{}", before.map_or(0, |recovery| recovery.number) + 1)
 }
 
 /// Returns whether the user has consented to a recovery that hasn't started yet.
 pub fn has_consent(world: &World) -> bool {
-    let given = world.cluster.spec.recovery.as_ref().map(|recovery| recovery.consent.clone());
-    given.is_some() && given == consent(world)
+    world.cluster_id().is_some_and(|id| has_consent_for(world, id))
+}
+
+pub(super) fn has_consent_for(world: &World, cluster_id: u64) -> bool {
+    world.cluster.spec.recovery.as_ref().is_some_and(|given| given.consent == consent(world, cluster_id))
 }
 
 /// Tells the user how to consent to a recovery, and which data it loses.
 pub fn consent_instructions(world: &World) -> String {
-    let Some(consent) = consent(world) else { return String::new() };
-    let given = world.cluster.spec.recovery.as_ref().filter(|recovery| recovery.consent != consent);
-    let other = given
+    world.cluster_id().map(|id| consent_instructions_for(world, id)).unwrap_or_default()
+}
+
+pub(super) fn consent_instructions_for(world: &World, cluster_id: u64) -> String {
+    let (consent, given) = (consent(world, cluster_id), world.cluster.spec.recovery.as_ref());
+    let other = given.filter(|given| given.consent != consent);
+    let other = other
         .map(|given| format!(" (it says {:?}, which is invalid or was used before)", given.consent))
         .unwrap_or_default();
+    let (survivor, advice) = match given.and_then(|given| given.survivor.as_deref()) {
+        Some(name) => (name, ". Remove spec.recovery.survivor, so that the operator looks for the newest data"),
+        None => ("the survivor with the newest Raft log", ""),
+    };
     format!(
-        "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: the survivor with the \
-         newest Raft log then starts a new cluster, and everything that only the others had is lost"
+        "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: {survivor} then starts a \
+         new cluster, and everything that only the others had is lost{advice}"
     )
 }
 

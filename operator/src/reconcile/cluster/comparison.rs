@@ -1,5 +1,8 @@
-//! Runs the Job that [compares](crate::plan::recovery::comparison) retained PVCs or a survivor with the store.
+//! Runs the Jobs that [compare](crate::plan::recovery::comparison) retained PVCs or a survivor with the store.
 
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt;
 
 use crate::act;
@@ -11,33 +14,44 @@ use crate::plan::recovery::comparison;
 use crate::reconcile::job::track;
 use crate::reconcile::{Context, Error};
 
-/// Starts the Job if the recovery needs it. Returns `None` if it doesn't, or if no store is known.
-pub(super) async fn run(world: &World, context: &Context) -> Result<Option<JobOutcome>, Error> {
-    let cluster = &world.cluster;
-    let job = match (comparison::lineage_of_pvcs(world), &world.bootstrap_source) {
-        (Some(lineage), BootstrapSource::Backup(source)) => {
-            Some(job::compare(cluster, source, lineage, "", &context.worker_image))
-        }
-        _ => comparison::consent_without_survivor(world).and_then(|consent| {
-            let (source, lineage) = (scheduled_store(world, context)?, comparison::lineage_of_members(world)?);
-            Some(job::compare(cluster, &source, lineage, consent, &context.worker_image))
-        }),
+/// Returns `None` unless the cluster is about to start from retained PVCs, and has a store.
+pub(super) async fn of_pvcs(world: &World, context: &Context) -> Result<Option<JobOutcome>, Error> {
+    let (Some(lineage), BootstrapSource::Backup(source)) =
+        (comparison::lineage_of_pvcs(world), &world.bootstrap_source)
+    else {
+        return Ok(None);
     };
-    let Some(job) = job.filter(|_| !cluster.spec.paused) else { return Ok(None) };
-    let (namespace, uid) = (cluster.namespace().unwrap_or_default(), cluster.uid().unwrap_or_default());
-    let outcome = track(&context.client, &namespace, &job.name_any(), &uid).await?.outcome;
-    if outcome == JobOutcome::Absent {
-        act::ensure(&context.client, &namespace, &context.platform.apply(job)).await?;
-    }
-    Ok(Some(outcome))
+    run(job::compare(&world.cluster, source, lineage, "", &context.worker_image), world, context).await.map(Some)
 }
 
-/// Prefers a schedule with a recorder, because its store has the latest writes.
-fn scheduled_store(world: &World, context: &Context) -> Option<RestoreSource> {
-    let mut schedules = context.schedules.state();
-    schedules.retain(|one| {
-        one.namespace() == world.cluster.namespace() && one.spec.cluster_name == world.cluster.name_any()
-    });
-    let schedule = schedules.into_iter().min_by_key(|one| (one.spec.recorder.is_none(), one.name_any()))?;
-    Some(RestoreSource::from_schedule(&schedule))
+/// Returns nothing unless the operator is about to choose a survivor.
+pub(super) async fn of_survivor(world: &World, context: &Context) -> Result<BTreeMap<String, JobOutcome>, Error> {
+    let (cluster, mut outcomes) = (&world.cluster, BTreeMap::new());
+    let Some((consent, lineage)) =
+        comparison::consent_without_survivor(world).zip(comparison::lineage_of_members(world))
+    else {
+        return Ok(outcomes);
+    };
+    for schedule in context.schedules.state() {
+        if schedule.namespace() == cluster.namespace() && schedule.spec.cluster_name == cluster.name_any() {
+            let job = job::compare(
+                cluster,
+                &RestoreSource::from_schedule(&schedule),
+                lineage,
+                consent,
+                &context.worker_image,
+            );
+            outcomes.insert(schedule.name_any(), run(job, world, context).await?);
+        }
+    }
+    Ok(outcomes)
+}
+
+async fn run(job: Job, World { cluster, .. }: &World, context: &Context) -> Result<JobOutcome, Error> {
+    let (namespace, uid) = (cluster.namespace().unwrap_or_default(), cluster.uid().unwrap_or_default());
+    let outcome = track(&context.client, &namespace, &job.name_any(), &uid).await?.outcome;
+    if outcome == JobOutcome::Absent && !cluster.spec.paused {
+        act::ensure(&context.client, &namespace, &context.platform.apply(job)).await?;
+    }
+    Ok(outcome)
 }

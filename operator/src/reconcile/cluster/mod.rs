@@ -2,6 +2,7 @@
 
 mod comparison;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -333,10 +334,12 @@ async fn observe(
         certificates,
         auth: None,
         policy_ready: None,
-        comparison: None,
+        pvc_comparison: None,
+        survivor_comparisons: BTreeMap::new(),
     };
     if bypass_cache {
-        world.comparison = comparison::run(&world, context).await?;
+        world.pvc_comparison = comparison::of_pvcs(&world, context).await?;
+        world.survivor_comparisons = comparison::of_survivor(&world, context).await?;
     }
     let decision = context.update_gate.plan(&mut world, bypass_cache);
     Ok(Observation { world, connections, passwords, decision })

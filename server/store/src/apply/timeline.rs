@@ -1,14 +1,18 @@
 //! Begins a timeline, at a bootstrap or a forced recovery. See docs/adr/0026-timelines.md.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::timeline::{Parent, Recovery, Timeline};
+use sha2::{Digest, Sha256};
 
 use super::{compaction, execution::Execution};
+use crate::backend::Family;
 use crate::error::Error;
+use crate::kv::row::RowKey;
 use crate::state::meta;
 
 /// Precedes a [`ForcedRecovery`] in an entry. Release 0.2.0 can't decode that, so it exits instead of diverging.
@@ -46,7 +50,8 @@ pub(super) fn begin_at_bootstrap(exec: &mut Execution<'_>, nonce: u64) {
 pub(super) fn begin_after_force(exec: &mut Execution<'_>, forced: ForcedRecovery) -> Result<(), Error> {
     let (ForcedRecovery { cluster_id, nonce, keeps_revision }, revision) = (forced, exec.state.revision);
     let former = exec.state.cluster.timeline.clone().unwrap_or_default();
-    let parent = Some(Parent { cluster_id, nonce: former.nonce, revision, ..Parent::default() });
+    let last_row_sha256 = last_row_sha256(exec)?;
+    let parent = Some(Parent { cluster_id, nonce: former.nonce, revision, last_row_sha256, ..Parent::default() });
     // Only one earlier recovery is kept, because the record must fit in a header.
     let of_parent = former.recovery.map(|recovery| Box::new(Recovery { of_parent: None, ..recovery }));
     let first_revision = if keeps_revision { revision } else { revision + Timeline::BUMP };
@@ -56,6 +61,21 @@ pub(super) fn begin_after_force(exec: &mut Execution<'_>, forced: ForcedRecovery
     }
     exec.state.revision = first_revision;
     compaction::compact(exec, &pb::CompactionRequest { revision: first_revision, physical: false }).map(drop)
+}
+
+/// Returns nothing for a compacted revision, because its rows may be gone.
+fn last_row_sha256(exec: &Execution<'_>) -> Result<Bytes, Error> {
+    let (revision, mut last) = (exec.state.revision, Bytes::new());
+    let sha256 = |row: &[u8]| Bytes::copy_from_slice(&Sha256::digest(row));
+    match exec.batch.rows.last() {
+        _ if revision <= exec.state.compacted => {}
+        Some((key, row)) if key.revision().main == revision => last = sha256(row),
+        _ => exec.state.backend.scan(Family::Key, &RowKey::bound(revision), None, &mut |_, row| {
+            last = sha256(row);
+            ControlFlow::Continue(())
+        })?,
+    }
+    Ok(last)
 }
 
 fn set(exec: &mut Execution<'_>, timeline: Timeline) {

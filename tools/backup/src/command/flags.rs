@@ -8,6 +8,7 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use object_store::ObjectStore;
+use object_store::memory::InMemory;
 
 use crate::codec::{DecryptionKeys, Encoding};
 use crate::etcd::{self, ClusterAccess, Password, User};
@@ -134,6 +135,27 @@ impl StoreAccess {
     pub fn keys(&self) -> Result<DecryptionKeys, Failure> {
         let path = self.identity_file.as_deref().filter(|path| !path.as_os_str().is_empty());
         DecryptionKeys::read(path).map_err(|error| Failure::new(Reason::InvalidArguments, &error))
+    }
+}
+
+/// Flags of a command that only reads a store, which may not exist yet.
+#[derive(Args)]
+pub struct OptionalStore {
+    #[command(flatten)]
+    pub access: StoreAccess,
+    /// Take a missing directory of a file:// store for an empty store. Only for a volume that is known to be mounted
+    #[arg(long)]
+    allow_missing_store: bool,
+}
+
+impl OptionalStore {
+    pub fn open(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
+        match self.access.open() {
+            Err(Failure { error: Reason::StoreMissing, .. }) if self.allow_missing_store => {
+                Ok(Arc::new(InMemory::new()))
+            }
+            opened => opened,
+        }
     }
 }
 

@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use object_store::ObjectStore;
-use object_store::memory::InMemory;
 use serde_json::{Value, json};
 
-use super::flags::StoreAccess;
+use super::flags::OptionalStore;
 use crate::catalogue;
 use crate::changes::{ChunkStore, Survey};
 use crate::codec::DecryptionKeys;
-use crate::report::{Failure, Reason};
+use crate::report::Failure;
 use crate::timeline::TimelineId;
 
 /// Maximum number of clusters in the result, which must fit in 4 KiB. Each takes up to 240 bytes.
@@ -22,21 +21,15 @@ const RECORDED_MAX: usize = 14;
 #[derive(clap::Args)]
 pub struct List {
     #[command(flatten)]
-    access: StoreAccess,
-    /// Take a missing directory of a file:// store for an empty store. Only for a volume that is known to be mounted
-    #[arg(long)]
-    allow_missing_store: bool,
+    source: OptionalStore,
 }
 
-pub async fn run(List { access, allow_missing_store }: List) -> Result<Value, Failure> {
-    let store = match access.open() {
-        Err(Failure { error: Reason::StoreMissing, .. }) if allow_missing_store => Arc::new(InMemory::new()),
-        opened => opened?,
-    };
+pub async fn run(List { source }: List) -> Result<Value, Failure> {
+    let store = source.open()?;
     let listed = catalogue::list(&*store, None).await?;
     let mut report = json!({"catalogue": listed.summary()});
     // The credentials may cover only the backups, and the key is optional here.
-    let recorded = recorded(&store, &access.keys().unwrap_or_default()).await.unwrap_or_else(|failure| {
+    let recorded = recorded(&store, &source.access.keys().unwrap_or_default()).await.unwrap_or_else(|failure| {
         tracing::warn!(error = failure.message, "can't list the recorded changes");
         report["warning"] = json!("the recorded changes can't be listed; the log says why");
         BTreeMap::new()

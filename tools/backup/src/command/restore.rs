@@ -148,7 +148,7 @@ impl Restore {
         let bumped_to = self.bumped(revision, highest)?;
         let TimelineId { cluster_id, nonce, branch } = state.timeline();
         let (branch, backup) = (branch.unwrap_or_default(), manifest.id.clone());
-        let parent = Some(Parent { cluster_id, nonce, branch, revision, backup });
+        let parent = Some(Parent { cluster_id, nonce, branch, revision, backup, ..Parent::default() });
         let recovery = Recovery { first_revision: bumped_to.unwrap_or(revision), parent, ..Recovery::default() };
         prepared.begin_timeline(&snapshot, &manifest.database_sha256, recovery)?;
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached, keys_with_assumed_ttl } =

@@ -16,6 +16,7 @@ use crate::changes::RecoveryTarget;
 use crate::codec::DecryptionKeys;
 use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, SelectedBackup, SelectedState, StateSelector, TargetTime};
+use crate::timeline::Overview;
 use crate::transfer;
 use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Past, Plan, Rules, Source, Spool};
 
@@ -148,10 +149,12 @@ impl Undo {
         };
         let state = match choose(preferred.clone()).await {
             Err(Failure { error: Reason::BackupMissing, .. }) => choose(self.choice.clone()).await?,
-            Err(ambiguous @ Failure { error: Reason::BackupAmbiguous, .. })
-                if !own.is_empty() && self.choice.cluster_id.is_none() =>
-            {
-                choose(BackupSelector { timeline: own.first().cloned(), ..preferred }).await.map_err(|_| ambiguous)?
+            Err(ambiguous @ Failure { error: Reason::BackupAmbiguous, .. }) if self.choice.cluster_id.is_none() => {
+                // A member doesn't know its branch, so it can't tell copies of its volumes apart.
+                let mut timelines = Overview::read(store, keys).await?.timelines;
+                timelines.retain(|timeline| own.first().is_some_and(|own| own.is_copy_of(&timeline.id)));
+                let [only] = &timelines[..] else { return Err(ambiguous) };
+                choose(BackupSelector { timeline: Some(only.id.clone()), ..preferred }).await.map_err(|_| ambiguous)?
             }
             result => result?,
         };

@@ -20,7 +20,7 @@ const SEARCH_PAUSE_FACTOR: u32 = 10;
 /// A listing takes a request for each thousand chunks.
 const LISTING_INTERVAL: Duration = Duration::from_secs(3600);
 
-const NO_BACKUP: &str = "there is no backup yet, so take one";
+const NO_BACKUP: &str = "this timeline has no backup of its own yet, so take one";
 const NO_CHANGES: &str = "the store lacks changes after the newest backup";
 const NO_NEW_BACKUP: &str =
     "the cluster has gone back to an earlier revision, and its changes can't be restored without a new backup";

@@ -15,7 +15,6 @@ use super::Error;
 use super::status::RecorderMonitor;
 use crate::changes::Lease;
 use crate::etcd::{self, ClusterAccess, Session};
-use crate::timeline::record;
 
 /// Timeout for unary RPCs and for opening the watch.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,7 +62,7 @@ impl Member {
     /// Must follow the linearizable read, so that the member has applied the start of its timeline.
     pub(super) async fn timeline(&self) -> Result<Option<Timeline>, Error> {
         let status = with_timeout(self.session.connection().call_with_headers(StatusRequest {})).await?;
-        Ok(record::from_status(&status))
+        Ok(quorate_rpc::timeline::from_status(&status))
     }
 
     pub(super) async fn update_revision(&mut self) -> Result<(), Error> {

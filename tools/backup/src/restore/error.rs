@@ -46,6 +46,8 @@ pub enum Error {
         .0.before.revision, .0.after.revision, .0.after.time().unwrap_or_default()
     )]
     Outage(Outage),
+    #[error("the member that was forced at revision {0} had other writes than were recorded: take a backup of it")]
+    Diverged(i64),
     #[error(transparent)]
     Connect(#[from] etcd::Error),
     #[error("the member returned an error: {}", etcd::explain(.0))]
@@ -105,9 +107,10 @@ impl Error {
             Self::Authentication | Self::RootPassword(_) => Reason::InvalidArguments,
             Self::Transfer(error) => error.reason(),
             Self::File { source, .. } => store::reason(&source.0),
-            Self::ChangesMissing(_) | Self::Outage(_) | Self::Restore(quorate_restore::Error::Compacted { .. }) => {
-                Reason::ChangesMissing
-            }
+            Self::ChangesMissing(_)
+            | Self::Outage(_)
+            | Self::Diverged(_)
+            | Self::Restore(quorate_restore::Error::Compacted { .. }) => Reason::ChangesMissing,
             Self::Snapshot(_) | Self::Account(_) | Self::Checksum => Reason::BackupDamaged,
             Self::ChunkStore(error) => error.reason(),
             Self::Change(error) | Self::Restore(quorate_restore::Error::Changes(error)) => {

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use jiff::Timestamp;
 use prost::Message;
 use quorate_format::bbolt::{self, Reader};
+use quorate_format::hex;
 use quorate_format::revision::RevisionKey;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_restore::database::{Change, Changes};
@@ -84,6 +85,8 @@ pub struct Replay {
     lost: LostLeases,
     /// The replay of the timeline that continues at this one's target.
     successor: Option<Box<Replay>>,
+    /// The hexadecimal digest of the row that the successor has at this one's target.
+    last_row_sha256: Option<String>,
 }
 
 /// The leases whose TTLs weren't recorded, and the keys that are attached to them at this point of the replay.
@@ -150,12 +153,23 @@ impl Replay {
             has_ended: false,
             lost: LostLeases::default(),
             successor: None,
+            last_row_sha256: None,
         }
     }
 
     /// Continues with `successor` once the target is reached.
     pub fn followed_by(self, successor: Self) -> Self {
         Self { successor: Some(Box::new(successor)), ..self }
+    }
+
+    /// Makes the replay fail if it reaches its target with another row.
+    pub fn ending_with(self, last_row_sha256: Option<String>) -> Self {
+        Self { last_row_sha256, ..self }
+    }
+
+    fn has_diverged(&self) -> bool {
+        let differs = |(link, expected): (RowDigest, &String)| hex(&link.value_sha256) != *expected;
+        self.chain.is_complete() && self.chain.link().zip(self.last_row_sha256.as_ref()).is_some_and(differs)
     }
 
     /// Lists the chunks that are needed, and starts their replay.
@@ -185,6 +199,7 @@ impl Replay {
     pub fn finish(self) -> Result<RecoveryPoint, Error> {
         match self.chain.outage() {
             Some(outage) => Err(Error::Outage(outage)),
+            None if self.has_diverged() => Err(Error::Diverged(self.chain.reached().revision)),
             None if self.chain.is_complete() => Ok(self.chain.reached()),
             None => Err(Error::ChangesMissing(self.chain.reached())),
         }
@@ -227,6 +242,9 @@ impl Changes for Replay {
     fn next(&mut self) -> Result<Option<Change>, Box<dyn StdError + Send + Sync>> {
         while self.ready.is_empty() && !self.has_ended {
             if self.chain.is_complete() {
+                if self.has_diverged() {
+                    break;
+                }
                 let Some(mut successor) = self.successor.take() else { break };
                 successor.chain.continue_after(&self.chain);
                 *self = Self { lost: std::mem::take(&mut self.lost), ..*successor };

@@ -24,6 +24,8 @@ pub struct Segment {
     /// Whether the target is the end of the change log, which is then in `log`.
     pub is_latest: bool,
     pub log: Option<Log>,
+    /// What the next timeline has at the target. See [`Fork::last_row_sha256`](crate::timeline::Fork::last_row_sha256).
+    pub last_row_sha256: Option<String>,
 }
 
 /// The chunks of all segments. They are listed once, so that each replay reads the same.
@@ -35,7 +37,14 @@ pub struct ListedChanges<'a> {
 impl Segment {
     /// Returns a segment without changes.
     pub(super) fn new(chunk_store: ChunkStore, after: i64) -> Self {
-        Self { chunk_store, after, target: RecoveryTarget::Revision(after), is_latest: false, log: None }
+        Self {
+            chunk_store,
+            after,
+            target: RecoveryTarget::Revision(after),
+            is_latest: false,
+            log: None,
+            last_row_sha256: None,
+        }
     }
 
     pub(super) fn after_backup(backup: &Manifest, store: &Arc<dyn ObjectStore>, keys: &DecryptionKeys) -> Self {
@@ -98,9 +107,10 @@ impl ListedChanges<'_> {
     /// Starts a replay on the backup's `base`. Returns `None` if there is no segment.
     pub fn replay(&self, base: &ReplayBase) -> Option<Replay> {
         let replays = self.segments.iter().enumerate().map(|(index, (segment, names))| {
-            let Segment { chunk_store, after, target, .. } = segment;
+            let Segment { chunk_store, after, target, last_row_sha256, .. } = segment;
             let base = if index == 0 { base } else { &ReplayBase::from_revision(*after) };
             Replay::start(chunk_store.clone(), names.clone(), chunk_store.cluster_id(), base, *target)
+                .ending_with(last_row_sha256.clone())
         });
         replays.rev().reduce(|later, earlier| earlier.followed_by(later))
     }

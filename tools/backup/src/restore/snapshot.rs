@@ -39,7 +39,7 @@ pub struct MemberInfo {
 pub async fn member_info(member: &Session) -> Result<MemberInfo, Error> {
     let response = tokio::time::timeout(RPC_TIMEOUT, member.connection().call_with_headers(StatusRequest {})).await;
     let response = response.map_err(|_| Error::Incomplete)?.map_err(Error::Rpc)?;
-    let nonce = crate::timeline::record::from_status(&response).map_or(0, |timeline| timeline.nonce);
+    let nonce = quorate_rpc::timeline::from_status(&response).map_or(0, |timeline| timeline.nonce);
     let status = response.into_inner();
     let header = status.header.unwrap_or_default();
     let database_bytes = status.db_size.max(0).cast_unsigned();

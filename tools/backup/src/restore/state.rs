@@ -51,28 +51,39 @@ impl StateSelector {
             let backup = select::choose(store, keys, choice).await?;
             return Ok(Some(SelectedState { backup, segments: Vec::new(), highest_revision: None }));
         }
-        let overview = Overview::read(store, keys).await?;
+        self.choose_in(&Overview::read(store, keys).await?, store, keys).await
+    }
+
+    /// Like [`Self::choose`] with `--latest` or a target, for a caller that has read the store already.
+    pub async fn choose_in(
+        &self,
+        overview: &Overview,
+        store: &Arc<dyn ObjectStore>,
+        keys: &DecryptionKeys,
+    ) -> Result<Option<SelectedState>, Failure> {
+        let choice = &self.backup;
         let named;
         let (mut backup, descendants) = if choice.id.is_some() {
             let backup = select::choose(store, keys, choice).await?;
             named = backup.manifest.clone();
-            (backup, select::continue_backup(&overview, choice, &named)?.descendants)
+            (backup, select::continue_backup(overview, choice, &named)?.descendants)
         } else if overview.backups.entries.is_empty() && self.latest {
             without_backup(choice, &overview.backups, &overview.survey).map_or(Ok(()), Err)?;
             return check_is_store(&**store).await.map(|()| None);
         } else {
-            let Ancestry { backup, descendants } = select::find(&overview, choice, self.follows_successors)?;
+            let Ancestry { backup, descendants } = select::find(overview, choice, self.follows_successors)?;
             (select::read(&**store, choice, &overview.backups, &backup.id).await?, descendants)
         };
         let (mut segments, mut last) = (Vec::new(), Segment::after_backup(&backup.manifest, store, keys));
         for (id, origin, fork) in descendants {
             let chunk_store = ChunkStore::for_timeline(id, store.clone(), keys.clone()).at(origin.time);
             let parent = std::mem::replace(&mut last, Segment::new(chunk_store, origin.first_revision));
-            segments.push(Segment { target: RecoveryTarget::Revision(fork.revision), ..parent });
+            let (target, last_row_sha256) = (RecoveryTarget::Revision(fork.revision), fork.last_row_sha256.clone());
+            segments.push(Segment { target, last_row_sha256, ..parent });
         }
         if self.latest && choice.id.is_none() {
             check_is_newest(&overview.backups, &backup.manifest, &last, &overview.survey).await?;
-            backup.warning = choice.cluster_id.as_ref().and_then(|_| later_timeline(&overview, &last));
+            backup.warning = choice.cluster_id.as_ref().and_then(|_| later_timeline(overview, &last));
         }
         let state = self.complete(backup, segments, last, &overview.survey).await?;
         Ok(Some(SelectedState { highest_revision: Some(overview.highest_revision()), ..state }))

@@ -150,7 +150,7 @@ async fn query_status(members: &ClusterAccess, endpoint: &str) -> Result<Candida
     let endpoint = quorate_format::secret::address(endpoint);
     match session.connection().call_with_headers(StatusRequest {}).await {
         Ok(response) => {
-            let (timeline, status) = (record::from_status(&response), response.into_inner());
+            let (timeline, status) = (quorate_rpc::timeline::from_status(&response), response.into_inner());
             Ok(Candidate { endpoint, session, header: status.header.unwrap_or_default(), status, timeline })
         }
         Err(status) => Err(Error::Rpc { endpoint, status: Box::new(status) }),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use object_store::ObjectStore;
+use quorate_format::hex;
 use quorate_proto::timeline::{Parent, Timeline};
 use serde::{Deserialize, Serialize};
 
@@ -32,12 +33,15 @@ pub struct Origin {
 
 /// Where a timeline has left its parent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Fork {
     pub timeline: TimelineId,
     /// The last revision that both have.
     pub revision: i64,
     /// The backup that a restore has used.
     pub backup: Option<String>,
+    /// The SHA-256 of the last row that a forced member had at that revision, in hexadecimal.
+    pub last_row_sha256: Option<String>,
 }
 
 /// How far a timeline reaches. Its times show that an idle cluster still runs. They are compared only with earlier times
@@ -100,6 +104,7 @@ impl Origin {
         let Some(fork) = self.parent.as_mut().filter(|fork| fork.revision == self.first_revision) else { return };
         if let Some(stored) = self.seen.get(&fork.timeline).filter(|stored| stored.revision < fork.revision) {
             (fork.revision, self.first_revision) = (stored.revision, stored.revision);
+            fork.last_row_sha256 = None;
         }
     }
 
@@ -116,14 +121,16 @@ impl Origin {
 }
 
 impl Fork {
-    fn new(Parent { cluster_id, nonce, branch, revision, backup }: Parent, child: &TimelineId) -> Self {
+    fn new(parent: Parent, child: &TimelineId) -> Self {
+        let Parent { cluster_id, nonce, branch, revision, backup, last_row_sha256 } = parent;
         // A member knows nothing about branches, and a forced recovery keeps the flags of its backups.
         let branch = match cluster_id == child.cluster_id {
             true => child.branch.clone(),
             false => layout::parse_branch(&branch).ok(),
         };
         let backup = Some(backup).filter(|id| !id.is_empty());
-        Self { timeline: TimelineId { cluster_id, nonce, branch }, revision, backup }
+        let last_row_sha256 = Some(hex(&last_row_sha256)).filter(|digits| !digits.is_empty());
+        Self { timeline: TimelineId { cluster_id, nonce, branch }, revision, backup, last_row_sha256 }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads a cluster's record of its own timeline.
+//! Reads a cluster's record of its own timeline from a snapshot.
 
 use prost::Message;
 use quorate_format::bbolt::Reader;
@@ -7,11 +7,6 @@ use quorate_restore::database::all_rows;
 
 /// The bucket of a snapshot that has the record.
 pub const BUCKET: &str = "cluster";
-
-/// Returns `None` for etcd, and for a cluster that began before release 0.3.0.
-pub fn from_status<T>(response: &tonic::Response<T>) -> Option<Timeline> {
-    Timeline::decode(response.metadata().get_bin(Timeline::HEADER)?.to_bytes().ok()?).ok()
-}
 
 pub fn from_snapshot(snapshot: &Reader) -> Result<Option<Timeline>, quorate_restore::Error> {
     Ok(all_rows(snapshot, BUCKET)?.get(Timeline::KEY).and_then(|row| Timeline::decode(&row[..]).ok()))

@@ -16,7 +16,7 @@ use super::Error;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::pages::Pages;
 use crate::report::Reason;
-use crate::timeline::{TimelineId, record};
+use crate::timeline::TimelineId;
 
 /// etcd's own request timeout is 7 s.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +54,9 @@ impl Cluster {
     pub async fn timelines(&self) -> Vec<TimelineId> {
         let connection = self.session.connection();
         let status = tokio::time::timeout(RPC_TIMEOUT, connection.call_with_headers(StatusRequest {})).await;
-        let Some(record) = status.ok().and_then(Result::ok).and_then(|status| record::from_status(&status)) else {
+        let Some(record) =
+            status.ok().and_then(Result::ok).and_then(|status| quorate_rpc::timeline::from_status(&status))
+        else {
             return Vec::new();
         };
         let recoveries = std::iter::successors(record.recovery.as_ref(), |recovery| recovery.of_parent.as_deref());

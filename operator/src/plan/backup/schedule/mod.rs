@@ -336,6 +336,7 @@ pub(super) mod tests {
         assert!(early.wait < Duration::from_secs(2));
         let due = decide_at(&new, "2026-11-28T05:00:01Z", Vec::new());
         assert_eq!(created(&due).as_deref(), Some("s-20261128050000"));
+        assert_eq!(due.create.as_ref().unwrap().labels()[label::SCHEDULE], "s");
         let handled = schedule(json!({}), json!({"lastTime": due.status.last_time}));
         assert_eq!(created(&decide_at(&handled, "2026-11-28T05:00:02Z", Vec::new())), None);
         let immediate = schedule(json!({"immediate": true}), json!({}));

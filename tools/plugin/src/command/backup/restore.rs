@@ -46,11 +46,12 @@ pub async fn undo(
     let spec = json!({"clusterName": name, "undo": {"prefix": prefix, "origin": origin}});
     let undo = create(access, name, "undo", spec).await?;
     wait(access, &undo, timeout, |status| status.undo.is_some()).await?;
-    if !yes {
-        prompt::confirm(&format!(
-            "These changes are written to {name}. `kubectl logs job/{}` lists the keys.",
-            UndoStage::Preview.job_name(&undo)
-        ))?;
+    let job = UndoStage::Preview.job_name(&undo);
+    let question = format!("These changes are written to {name}. `kubectl logs job/{job}` lists the keys.");
+    if !yes && let Err(declined) = prompt::confirm(&question) {
+        // It would wait for a confirmation forever.
+        access.delete::<EtcdRestore>(&undo).await?;
+        return Err(declined);
     }
     access.patch_object::<EtcdRestore>(&undo, json!({"spec": {"confirmUndo": id}})).await?;
     wait(access, &undo, timeout, |status| status.phase == Some(Phase::Completed)).await

@@ -42,8 +42,6 @@ fn choose_schedule(
 mod tests {
     use serde_json::json;
 
-    use quorate_operator::plan::backup::schedule::new_backup;
-
     use super::*;
 
     fn schedule(name: &str, cluster: &str) -> EtcdBackupSchedule {
@@ -65,12 +63,5 @@ mod tests {
             assert_eq!(found, wanted.map(str::to_owned).map_err(str::to_owned), "{cluster} {requested:?}");
         }
         assert!(choose_schedule(all(), "c", None).is_err());
-    }
-
-    #[test]
-    fn on_demand_backup_has_schedule_label() {
-        let backup = new_backup(&schedule("nightly", "a"), "nightly-1".to_owned());
-        assert_eq!(backup.labels()["quorate.io/schedule"], "nightly");
-        assert_eq!(backup.spec.cluster_name, "a");
     }
 }
