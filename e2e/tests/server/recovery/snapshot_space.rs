@@ -34,25 +34,33 @@ async fn member_whose_store_leaves_no_space_for_a_snapshot_restores_the_quorum()
     check_quorum_without_third_member(&mut cluster).await;
 }
 
-/// The sender's checkpoint keeps each file that a compaction replaces.
+/// The sender's checkpoint keeps each file that a compaction replaces. The receiver has reported a full disk, so the
+/// cluster would refuse puts as soon as the sender did the same.
 #[tokio::test]
 #[ignore = "needs root, time"]
-async fn frozen_receiver_of_a_snapshot_does_not_fill_the_disk_of_the_sender() {
+async fn frozen_receiver_of_a_snapshot_neither_fills_the_disk_of_the_sender_nor_fails_a_put() {
     let (mut cluster, _volumes) = leave_member_behind().await;
     cluster.launch(0).unwrap();
     let receiver = cluster.member(0).running().unwrap();
     receiver.wait_for_log(FETCHING).await.unwrap();
     receiver.pause().unwrap();
-    overwrite(&cluster, KEYS).await;
+    let (mut client, value) = (cluster.members()[1].client().await.unwrap(), random_value());
+    for key in 0..KEYS {
+        client.put(format!("key {key}"), value.clone(), None).await.unwrap();
+    }
     cluster.member(0).running().unwrap().resume().unwrap();
     let logs = [1, 2].map(|at| cluster.member(at).running().unwrap().log()).concat();
     assert!(!logs.contains("restarting the member") && logs.contains("gave up a snapshot"), "{logs}");
     check_quorum_without_third_member(&mut cluster).await;
 }
 
+fn random_value() -> Vec<u8> {
+    rand::random_iter().take(1 << 20).collect()
+}
+
 async fn overwrite(cluster: &Cluster, puts: usize) {
     let mut client = cluster.members()[1].client().await.unwrap();
-    let value = Vec::from_iter(rand::random_iter().take(1 << 20));
+    let value = random_value();
     for key in (0..KEYS).cycle().take(puts) {
         put_until_accepted(&mut client, &format!("key {key}"), &value).await;
     }
