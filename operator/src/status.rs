@@ -69,7 +69,7 @@ pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
         certificates: world.certificates.list.clone(),
         maintenance: maintenance(decision, &before, world.now),
         update: update::status(world, decision),
-        recovery: recovery(world, before.recovery.as_ref()),
+        recovery: recovery(world, before.recovery.clone().or_else(|| from_pvcs::last_recovery(world)).as_ref()),
         last_corruption: incident::last_corruption(world, &before),
         last_replacement: incident::last_replacement(world, decision, &before),
         last_oom_kill: incident::last_oom_kill(world, &before),

@@ -47,8 +47,8 @@ pub struct Progress {
 
 impl StoredEnd {
     /// A forced recovery commits the rest of the member's log, and an entry makes at most one change. But the entries
-    /// prove nothing: they may change only leases, or be the proposals of a deposed leader. So the member wins only if it
-    /// has applied all that the store has.
+    /// prove nothing: they may change only leases, or be the proposals of a deposed leader. So the member wins only if
+    /// it has applied all that the store has.
     pub fn compare(&self, member: Progress) -> Best {
         let Ok(revisions) = u64::try_from(self.revision - member.revision) else { return Best::Member };
         let auth = self.auth_revision.zip(member.auth_revision).map_or(0, |(stored, own)| stored.saturating_sub(own));

@@ -188,10 +188,13 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     if let Some(status) = world.etcd.view().and_then(|view| view.statuses.get(&member.id()?)) {
         wanted.insert(label::LINEAGE.to_owned(), saved::lineage(&world.cluster, status.cluster_id, status.nonce));
     }
+    let recovery = world.cluster.status.as_ref().and_then(|status| status.recovery.as_ref());
+    wanted.extend(recovery.map(|recovery| (label::RECOVERY.to_owned(), json!(recovery).to_string())));
     let is_current = |key: &&str| wanted.get(*key).is_none_or(|value| volume.annotations().get(*key) == Some(value));
-    let is_annotated =
-        [label::DATA_OF, label::REQUESTED_STORAGE, label::STARTED_FROM, label::LINEAGE].iter().all(is_current)
-            && !OUTDATED.iter().any(|key| volume.annotations().contains_key(*key));
+    let is_annotated = [label::DATA_OF, label::REQUESTED_STORAGE, label::STARTED_FROM, label::LINEAGE, label::RECOVERY]
+        .iter()
+        .all(is_current)
+        && !OUTDATED.iter().any(|key| volume.annotations().contains_key(*key));
     if volume.owner_references() == owners && is_annotated {
         return Ok(());
     }

@@ -38,6 +38,9 @@ pub const STOPPED: &str = "quorate.io/stopped-for-its-volume";
 pub const DATA_OF: &str = "quorate.io/data-of";
 /// Annotation on members' PVCs: the name of their timeline in a backup store, as `CLUSTER_ID-NONCE[.BRANCH]`.
 pub const LINEAGE: &str = "quorate.io/lineage";
+/// Annotation on members' PVCs: a copy of `status.recovery`, so that a used consent stays used when the EtcdCluster is
+/// created again.
+pub const RECOVERY: &str = "quorate.io/last-recovery";
 /// Annotation on retained PVCs: the revision at which their members first had a quorum, until the cluster has formed.
 pub const FOUND_AT_REVISION: &str = "quorate.io/found-at-revision";
 /// Annotation on EtcdBackupSchedules: starts a Job that lists the store in its log. The operator then removes it.

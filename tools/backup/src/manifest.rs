@@ -47,6 +47,9 @@ pub struct Manifest {
     /// Revision of the last compaction in the snapshot; -1 without a compaction.
     pub compact_revision: i64,
     pub raft_term: u64,
+    /// Revision of the users and roles in the snapshot. Release 0.2.0 didn't store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth_revision: Option<u64>,
     pub keys: u64,
     pub hash: KvHash,
     /// Size of the database, without the checksum that etcd appends to a snapshot.

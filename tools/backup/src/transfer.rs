@@ -186,6 +186,7 @@ pub(crate) mod tests {
             revision: 7,
             compact_revision: -1,
             raft_term: 2,
+            auth_revision: None,
             keys: 6,
             hash: KvHash { hash: 1, revision: 7, compact_revision: -1 },
             database_bytes: uploaded.database_bytes,

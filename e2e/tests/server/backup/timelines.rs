@@ -270,20 +270,42 @@ async fn member_that_has_just_been_forced_is_compared_with_its_earlier_timeline(
     assert_eq!(fixture.succeeds(&compare).await["compared"]["best"], "unclear");
 }
 
-#[tokio::test]
-async fn member_that_lacks_only_a_change_of_users_is_behind_the_store() {
+async fn assert_store_has_later_users(is_recorded: bool) {
     let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::under_test()).await.unwrap());
-    let taken = fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    let (take, compare) = (format!("take {}", endpoints(&cluster)), format!("compare {}", endpoints(&cluster)));
+    let taken = fixture.succeeds(&take).await;
     let copy = copy_data_dir(&mut cluster).await;
     cluster.launch_all().await.unwrap();
     cluster.client().await.unwrap().user_add("new", "password", None).await.unwrap();
-    let recorder = fixture.record(&format!("--interval-ms=100 {}", endpoints(&cluster))).await;
-    wait_for_users(&fixture, &taken["backup"]["timeline"]).await;
-    drop(recorder);
+    if is_recorded {
+        let _recorder = fixture.record(&format!("--interval-ms=100 {}", endpoints(&cluster))).await;
+        wait_for_users(&fixture, &taken["backup"]["timeline"]).await;
+    } else {
+        fixture.succeeds(&take).await;
+    }
     return_to(&mut cluster, &copy);
     cluster.launch_all().await.unwrap();
-    let compared = fixture.succeeds(&format!("compare {}", endpoints(&cluster))).await["compared"].take();
+    let compared = fixture.succeeds(&compare).await["compared"].take();
     assert!(compared["best"] == "store" && compared["why"].to_string().contains("users"), "{compared}");
+}
+
+#[tokio::test]
+async fn member_that_lacks_only_a_change_of_users_is_behind_the_store() {
+    tokio::join!(assert_store_has_later_users(true), assert_store_has_later_users(false));
+}
+
+#[tokio::test]
+async fn restored_member_is_compared_with_the_timeline_that_it_came_from() {
+    let (fixture, source) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    let take = format!("take {}", endpoints(&source));
+    fixture.succeeds(&take).await;
+    let (restored, report) = start_with(&fixture, "restore").await;
+    let best = async |member: &str| fixture.succeeds(&format!("compare {member}")).await["compared"]["best"].take();
+    assert_eq!(best(&endpoints(&restored)).await, "member");
+    assert_eq!(best(&format!("--stopped={}", report["restored"]["newClusterId"].as_str().unwrap())).await, "member");
+    write(&mut source.client().await.unwrap(), "later=1").await;
+    fixture.succeeds(&take).await;
+    assert_eq!(best(&endpoints(&restored)).await, "store");
 }
 
 #[tokio::test]

@@ -109,7 +109,7 @@ pub struct EndpointStatus {
     pub in_use_bytes: i64,
     /// Current MVCC revision.
     pub revision: i64,
-    /// Revision of the users and roles. Read only without quorum.
+    /// Revision of the users and roles. Read only for a comparison with the store.
     pub auth_revision: Option<u64>,
     /// Raft applied index.
     pub applied: u64,

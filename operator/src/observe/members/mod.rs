@@ -21,6 +21,7 @@ use self::login::RootPasswords;
 use self::probe::Connections;
 use super::{Member, kubernetes, world};
 use crate::crd::v1alpha1::EtcdCluster;
+use crate::etcd_client::MemberEndpoint;
 
 pub struct Probed {
     pub etcd: EtcdState,
@@ -48,6 +49,13 @@ pub async fn observe(
             // A removed member may have started a cluster of its own.
             view.statuses.retain(|_, status| status.cluster_id == view.cluster_id);
             connections.clients.retain(|(id, _)| view.statuses.contains_key(id));
+        }
+        if cluster.formed_id().is_none() && cluster.spec.auto_bootstrap().is_some() {
+            // Retained PVCs are compared with the store, also by their users and roles.
+            let responds =
+                |target: &&MemberEndpoint| view.statuses.values().any(|status| status.member == target.member);
+            let responding = Vec::from_iter(targets.iter().filter(responds));
+            probe::add_metrics(&responding, &mut view.statuses).await;
         }
         view.live_data = live::measure(cluster, view, &connections).await;
         if cluster.has_remote_members() {

@@ -102,7 +102,7 @@ pub async fn probe_cluster(
 
 /// Adds what only the metrics show, for disaster recovery. A member that has restarted without a quorum serves nothing
 /// else, but it may have the newest Raft log.
-async fn add_metrics(targets: &[&MemberEndpoint], statuses: &mut BTreeMap<u64, EndpointStatus>) {
+pub(super) async fn add_metrics(targets: &[&MemberEndpoint], statuses: &mut BTreeMap<u64, EndpointStatus>) {
     for (id, scraped) in join_all(targets.iter().copied().map(scrape::status)).await.into_iter().flatten() {
         let (last_entry, auth_revision) = (scraped.last_entry, scraped.auth_revision);
         let status = statuses.entry(id).or_insert(scraped);

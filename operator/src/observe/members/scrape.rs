@@ -17,7 +17,8 @@ use crate::etcd_client::MemberEndpoint;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Returns the member's id, and a status with only its name, its cluster, its role, and how far its log and its store reach.
+/// Returns the member's id, and a status with only its name, its cluster, its role, and how far its log and its store
+/// reach.
 pub async fn status(target: &MemberEndpoint) -> Option<(u64, EndpointStatus)> {
     let address = SocketAddr::new(target.address, METRICS_PORT.try_into().ok()?);
     let address = Address::parse(&address.to_string(), false).ok()?;

@@ -31,11 +31,21 @@ fn lineage(pvc: &PersistentVolumeClaim) -> Option<&str> {
     pvc.annotations().get(label::LINEAGE).map(String::as_str)
 }
 
-/// Returns the revision at which the members on retained PVCs first had a quorum. Leases expire while they wait, so their
-/// current revision would pass that of the store.
+/// Returns the member on a retained PVC that has got furthest, once they have a quorum or no other one is starting.
+fn newest_on_pvcs(world: &World) -> Option<&EndpointStatus> {
+    let statuses = match &world.etcd {
+        EtcdState::Available(view) => &view.statuses,
+        EtcdState::Unavailable(failure) if from_pvcs::id_without_quorum(world).is_some() => &failure.statuses,
+        EtcdState::Unavailable(_) | EtcdState::NoMembers => return None,
+    };
+    statuses.values().max_by_key(|status| (status.revision, status.auth_revision))
+}
+
+/// Returns the revision at which the members on retained PVCs first had a quorum. Leases expire while they wait, so
+/// their current revision would pass that of the store.
 pub fn revision_of_pvcs(world: &World) -> Option<i64> {
-    lineage_of_pvcs(world)?;
-    let current = world.etcd.view()?.statuses.values().map(|status| status.revision).max();
+    lineage_of_pvcs(world).and(world.etcd.view())?;
+    let current = newest_on_pvcs(world).map(|status| status.revision);
     let pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
     pvcs.filter_map(|pvc| pvc.annotations().get(label::FOUND_AT_REVISION)?.parse().ok()).chain(current).min()
 }
@@ -50,9 +60,9 @@ pub fn consent_without_survivor(world: &World) -> Option<&str> {
 }
 
 /// Reports why the cluster doesn't form from its retained PVCs yet. Before any member starts, the store must have no
-/// successor. Once they have a quorum, it must have no later revision, as it does if the PVCs are from volume snapshots.
+/// successor. Once they run, it must have no later change, as it does if the PVCs are from volume snapshots.
 pub fn hold_pvcs(world: &World) -> Option<Decision> {
-    lineage_of_pvcs(world).filter(|_| world.members.is_empty() || world.etcd.view().is_some())?;
+    lineage_of_pvcs(world).filter(|_| world.members.is_empty() || newest_on_pvcs(world).is_some())?;
     let compared = match &world.bootstrap_source {
         BootstrapSource::Missing(missing) => Err(format!("they can't be compared with the store: {}", missing.why)),
         _ => result(world.pvc_comparison.as_ref().unwrap_or(&JobOutcome::Absent)),
@@ -60,9 +70,11 @@ pub fn hold_pvcs(world: &World) -> Option<Decision> {
     let keep = "To use the store and keep these PVCs, create this EtcdCluster again with bootstrap.restore";
     let advice = match compared {
         Ok(Comparison { best: Best::Member, store, .. }) => {
-            let own = revision_of_pvcs(world)?;
-            let stored = store.map(|end| end.revision).filter(|stored| *stored > own)?;
-            format!("the store has revision {stored}, and they have {own}. {keep}")
+            let newest = newest_on_pvcs(world)?;
+            let revision = revision_of_pvcs(world).unwrap_or(newest.revision);
+            let progress = Progress { revision, ..progress(newest) };
+            let end = store.filter(|end| end.compare(progress) != Best::Member)?;
+            format!("{}. {keep}", end.describe("the newest of them", progress))
         }
         // Only for this result has the Job checked that the store can be restored.
         Ok(Comparison { best: Best::Store, why, .. }) => {
@@ -85,15 +97,16 @@ pub(super) fn hold_survivor(
     statuses: &BTreeMap<u64, EndpointStatus>,
 ) -> Option<Decision> {
     let status = statuses.get(&survivor.id()?).filter(|status| status.revision > 0)?;
-    let unapplied = status.last_entry.map_or(status.committed, |last| last.index).saturating_sub(status.applied);
-    let progress = Progress { revision: status.revision, auth_revision: status.auth_revision, unapplied };
+    let progress = progress(status);
     let why = world.survivor_comparisons.iter().find_map(|(schedule, outcome)| {
         let why = match result(outcome) {
             Ok(Comparison { best: Best::Member, store, .. }) => {
                 store.filter(|end| end.compare(progress) != Best::Member)?.describe("it", progress)
             }
-            Ok(Comparison { why, .. }) => why,
-            Err(why) => return Some(format!("{why} (schedule {schedule})")),
+            Ok(Comparison { best: Best::Store, why, .. }) => why,
+            Ok(Comparison { best: Best::Unclear, why, .. }) | Err(why) => {
+                return Some(format!("{why} (schedule {schedule})"));
+            }
         };
         Some(format!("{why}. To restore that state, create an EtcdRestore with origin.scheduleName: {schedule}"))
     })?;
@@ -103,6 +116,11 @@ pub(super) fn hold_survivor(
          spec.recovery.survivor to {name}"
     );
     Some(Summary::new(Phase::Unavailable, Reason::QuorumLost, message).waiting())
+}
+
+fn progress(status: &EndpointStatus) -> Progress {
+    let unapplied = status.last_entry.map_or(status.committed, |last| last.index).saturating_sub(status.applied);
+    Progress { revision: status.revision, auth_revision: status.auth_revision, unapplied }
 }
 
 /// Returns the Job's result, or why there is none. Kubernetes deletes a finished Job soon, and it then runs again.
@@ -125,7 +143,7 @@ pub(super) mod tests {
     use crate::plan::fixture::guards::*;
 
     pub fn compared(best: &str, revision: i64) -> JobOutcome {
-        let store = json!({"timeline": "c1", "revision": revision, "time": "2026-01-01T00:00:00Z"});
+        let store = json!({"timeline": "c1", "revision": revision, "authRevision": 2, "time": "2026-01-01T00:00:00Z"});
         JobOutcome::Succeeded(Some(json!({"compared": {"best": best, "why": "the reason", "store": store}})))
     }
 

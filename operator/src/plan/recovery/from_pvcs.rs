@@ -13,7 +13,7 @@ use crate::crd::bootstrap::Volumes;
 use crate::crd::condition::Reason;
 use crate::crd::label;
 use crate::crd::member::Begins;
-use crate::crd::status::Phase;
+use crate::crd::status::{Phase, RecoveryStatus};
 use crate::crd::storage::Policy;
 use crate::desired::{self, name};
 use crate::observe::{EndpointStatus, EtcdState, Member, World};
@@ -243,6 +243,13 @@ fn is_overdue(world: &World) -> bool {
         && world.members.iter().all(is_unidentified)
 }
 
+/// Returns the last disaster recovery of the EtcdCluster that has left the members' PVCs behind.
+pub fn last_recovery(world: &World) -> Option<RecoveryStatus> {
+    let pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
+    let saved = pvcs.filter_map(|pvc| serde_json::from_str(pvc.annotations().get(label::RECOVERY)?).ok());
+    saved.max_by_key(|recovery: &RecoveryStatus| recovery.number)
+}
+
 /// Returns the cluster ids that the members report.
 fn cluster_ids(world: &World) -> BTreeSet<u64> {
     match &world.etcd {
@@ -255,7 +262,7 @@ fn cluster_ids(world: &World) -> BTreeSet<u64> {
 }
 
 /// Returns the cluster id if the members recreated from PVCs have started but have no quorum.
-fn id_without_quorum(world: &World) -> Option<u64> {
+pub(super) fn id_without_quorum(world: &World) -> Option<u64> {
     let (_, ids) = (pending_spec(world)?, cluster_ids(world));
     let is_final = ids.len() == 1 && !is_creating_members(world) && pods::starting(world).next().is_none();
     ids.first().copied().filter(|_| is_final)
@@ -265,7 +272,8 @@ fn id_without_quorum(world: &World) -> Option<u64> {
 /// comparison of the PVCs with the store, so with a store, it waits for the user's consent.
 pub fn cluster_id(world: &World) -> Option<u64> {
     let id = id_without_quorum(world)?;
-    (comparison::lineage_of_pvcs(world).is_none() || quorum_loss::has_consent_for(world, id)).then_some(id)
+    let is_released = || quorum_loss::has_consent_for(world, id) && comparison::hold_pvcs(world).is_none();
+    (comparison::lineage_of_pvcs(world).is_none() || is_released()).then_some(id)
 }
 
 #[cfg(test)]
@@ -345,10 +353,16 @@ mod tests {
             assert!(!pods::has_served_clients(&world, &world.members[0]));
         }
 
+        // They lack a change of users.
+        let mut lagging = world.clone();
+        view_mut(&mut lagging).statuses.values_mut().for_each(|status| status.auth_revision = Some(1));
+        assert!(super::comparison::hold_pvcs(&lagging).is_some());
+
         // Expired leases have raised the revision since.
         let annotations = world.members[0].pvc.as_mut().unwrap().annotations_mut();
         annotations.insert(label::FOUND_AT_REVISION.to_owned(), (own - 1).to_string());
         assert!(super::comparison::hold_pvcs(&world).is_some());
+        world.members[0].pvc.as_mut().unwrap().annotations_mut().remove(label::FOUND_AT_REVISION);
 
         // A loss of the quorum doesn't end the comparison, but the user's consent does.
         let statuses = world.etcd.view().unwrap().statuses.clone();
@@ -359,6 +373,20 @@ mod tests {
         assert!(from_pvcs::wait(&world, "").unwrap().summary.message.contains(&consent));
         world.cluster.spec.recovery = from_json(json!({"consent": consent}));
         assert_eq!(from_pvcs::cluster_id(&world), Some(sim.cluster_id));
+        world.pvc_comparison = Some(super::comparison::tests::compared("member", own + 1));
+        assert!(from_pvcs::cluster_id(&world).is_none());
+    }
+
+    #[test]
+    fn consent_of_an_earlier_etcd_cluster_stays_used() {
+        let mut sim = Sim::converged(3);
+        sim.cluster.spec.recovery = from_json(json!({"consent": format!("{:x}-1", sim.cluster_id)}));
+        let mut world = sim.world();
+        assert!(super::quorum_loss::has_consent(&world));
+        let used = json!({"number": 1, "survivor": "a-1", "started": "2026-01-01T00:00:00Z", "isDone": true});
+        world.members[0].pvc.as_mut().unwrap().annotations_mut().insert(label::RECOVERY.to_owned(), used.to_string());
+        world.cluster.status = Some(crate::status::compute(&world, &crate::plan::next(&world)));
+        assert!(!super::quorum_loss::has_consent(&world));
     }
 
     #[test]

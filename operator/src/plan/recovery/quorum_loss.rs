@@ -161,7 +161,7 @@ pub fn is_outage_sustained(world: &World) -> bool {
 /// Falls back to the commit index if a server doesn't report its last entry, as with etcd's image. The current term only
 /// breaks ties, because voting raises it regardless of the Raft log.
 fn most_up_to_date<'a>(world: &'a World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<&'a Member> {
-    let candidates = world.members.iter().filter_map(|member| {
+    let candidates = world.members.iter().filter(|member| has_data(member)).filter_map(|member| {
         let status = statuses.get(&member.id()?).filter(|status| !status.is_learner)?;
         Some((status, member))
     });
@@ -327,6 +327,15 @@ mod tests {
             let chosen = super::most_up_to_date(&world, &statuses).unwrap();
             assert_eq!(chosen.name(), world.members[survivor].name(), "{first:?} {second:?}");
         }
+    }
+
+    /// A learner without a log doesn't know that it is one.
+    #[test]
+    fn joining_member_is_never_the_survivor() {
+        let mut world = world_with(&[Voters(3), Down(1), Down(2), NoQuorum]);
+        world.members[0].object.spec.begins = crate::crd::member::Begins::Joining;
+        let statuses = failure_mut(&mut world).statuses.clone();
+        assert!(super::most_up_to_date(&world, &statuses).is_none());
     }
 
     /// A higher term doesn't imply newer data: merely voting in a failed election raises a member's term.

@@ -198,6 +198,7 @@ async fn run_attempt(
         revision: snapshot.contents.revision,
         compact_revision: snapshot.contents.compact_revision,
         raft_term: snapshot.raft_term,
+        auth_revision: Some(snapshot.auth_revision),
         keys: snapshot.rows,
         hash: snapshot.hash,
         database_bytes: uploaded.database_bytes,

@@ -45,6 +45,7 @@ pub(super) struct Snapshot {
     pub(super) member_id: u64,
     pub(super) version: String,
     pub(super) raft_term: u64,
+    pub(super) auth_revision: u64,
     pub(super) taken: Timestamp,
     pub(super) contents: contents::Contents,
     pub(super) hash: KvHash,
@@ -175,6 +176,7 @@ async fn fetch_from(candidate: Candidate, spool: &Path) -> Result<Snapshot, Erro
     let timeline =
         if timeline.is_some() { record::from_snapshot(&reader) } else { record::from_etcd_snapshot(&reader) };
     let timeline = timeline.map_err(restore::Error::from)?;
+    let auth_revision = AuthState::read(&reader)?.revision;
     let contents = contents::of(&reader).map_err(contents::Error::from)?;
     tracing::info!(endpoint, revision = contents.revision, "comparing the snapshot's hash with the member's");
     let timeout = etcd::scan_timeout(HASH_TIMEOUT, database_bytes);
@@ -208,6 +210,7 @@ async fn fetch_from(candidate: Candidate, spool: &Path) -> Result<Snapshot, Erro
         member_id,
         version,
         raft_term,
+        auth_revision,
         taken,
         contents,
         hash,

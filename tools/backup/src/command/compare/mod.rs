@@ -50,9 +50,9 @@ impl Compare {
         tree::add_pruned(&mut timelines, origins);
         let is_stored = |id: TimelineId| timelines.iter().any(|timeline| timeline.id.is_copy_of(&id));
         let survivor =
-            survivor.map(|one| if one.timeline.clone().is_some_and(is_stored) { one } else { one.before_force() });
+            survivor.map(|one| if one.timeline.clone().is_some_and(is_stored) { one } else { one.before_recovery() });
         let reported = survivor.as_ref().and_then(|survivor| survivor.timeline.clone());
-        let (own, live) = match self.stopped.or(reported.map(|id| TimelineId { branch: self.branch, ..id })) {
+        let (own, live) = match self.stopped.clone().or(reported.map(|id| TimelineId { branch: self.branch, ..id })) {
             Some(id) => {
                 let own = copies(&id, &timelines);
                 let live = tree::live_relatives(&own, &timelines, origins);
@@ -65,12 +65,11 @@ impl Compare {
             }
         };
         let store = Store { objects: &store, keys: &keys, overview };
-        let is_restored = survivor.as_ref().and_then(Survivor::parent).is_some_and(is_stored);
-        let (best, why, end) = match tree::live_ends(&Vec::from_iter(&timelines)).first() {
-            None => (Best::Member, "the store is empty".to_owned(), None),
-            Some(_) if live.is_empty() && is_restored => {
-                (Best::Member, "the member was restored from this store, and has stored nothing yet".to_owned(), None)
-            }
+        // The operator knows no parent, and a restored cluster may never write to the store that it came from.
+        let is_foreign = |id: &TimelineId| timelines.iter().all(|timeline| timeline.id.cluster_id != id.cluster_id);
+        let newest = tree::live_ends(&Vec::from_iter(&timelines)).first().copied();
+        let (best, why, end) = match newest.filter(|_| !self.stopped.as_ref().is_some_and(is_foreign)) {
+            None => (Best::Member, "the store has nothing of this cluster".to_owned(), None),
             Some(newest) => {
                 let (best, why, end) = store.compare(survivor.as_ref(), &own, &live, newest).await?;
                 (best, why, Some(end))
@@ -111,11 +110,16 @@ impl Store<'_> {
         let timeline = live.iter().copied().find(|one| !own.contains(one)).or(live.first().copied()).unwrap_or(newest);
         let (state, Timeline { id, last_time, end, .. }) = (self.latest(&timeline.id).await?, timeline);
         let access = ChunkStore::for_timeline(id, self.objects.clone(), self.keys.clone()).access_names().await?;
+        let backup = state.as_ref().map(|state| &state.backup.manifest).filter(|backup| backup.timeline_id() == *id);
         let end = StoredEnd {
             timeline: id.to_string(),
             revision: state.as_ref().map_or(end.revision, target_revision),
             time: *last_time,
-            auth_revision: access.iter().max().map(|last| last.auth_revision),
+            auth_revision: access
+                .iter()
+                .max()
+                .map(|last| last.auth_revision)
+                .max(backup.and_then(|one| one.auth_revision)),
         };
         let (best, why) = decide(survivor, Relation::of(own, live), &end);
         if best == Best::Store && !is_complete(state).await? {
@@ -194,7 +198,7 @@ fn decide(survivor: Option<&Survivor>, relation: Relation, end: &StoredEnd) -> (
         (Relation::Same, Some(one)) => (end.compare(one.progress), end.describe(&one.endpoint, one.progress)),
     };
     if best == Best::Store && survivor.is_some_and(|one| one.has_written_since) {
-        return (Best::Unclear, format!("{why}, but the member has been forced since, and has taken new writes"));
+        return (Best::Unclear, format!("{why}, but the member has been recovered since, and has taken new writes"));
     }
     (best, why)
 }

@@ -34,24 +34,12 @@ pub(super) struct Survivor {
 }
 
 impl Survivor {
-    /// Returns the timeline from which it was restored or forced.
-    pub fn parent(&self) -> Option<TimelineId> {
-        let parent = self.recovery.as_ref()?.parent.as_ref()?;
-        Some(TimelineId { cluster_id: parent.cluster_id, nonce: parent.nonce, branch: None })
-    }
-
-    /// Returns a forced member as it was before. Until its first backup or recorded change, the store knows only that
-    /// earlier timeline.
-    pub fn before_force(self) -> Self {
-        let Some(Recovery { parent: Some(parent), first_revision, cluster_id, .. }) = &self.recovery else {
-            return self;
-        };
-        // A restore changes the cluster ID.
-        if parent.cluster_id != *cluster_id {
-            return self;
-        }
+    /// Returns a restored or forced member as it was at the fork. Until its first backup or recorded change, the store
+    /// knows only that earlier timeline.
+    pub fn before_recovery(self) -> Self {
+        let Some(Recovery { parent: Some(parent), first_revision, .. }) = &self.recovery else { return self };
         Self {
-            timeline: self.parent(),
+            timeline: Some(TimelineId { cluster_id: parent.cluster_id, nonce: parent.nonce, branch: None }),
             progress: Progress { revision: parent.revision, unapplied: 0, ..self.progress },
             has_written_since: self.progress.revision > *first_revision,
             ..self
@@ -79,6 +67,10 @@ impl Survivor {
             Ok(response) => Self::from_status(&response, &text),
             Err(failure) => Self::from_metrics(&text).ok_or(failure)?,
         };
+        // A new learner knows nothing yet, not even its role.
+        if survivor.last_entry.1 == 0 {
+            return Err(failure(Reason::Other, "its Raft log is empty"));
+        }
         Ok(Self { endpoint, ..survivor })
     }
 
