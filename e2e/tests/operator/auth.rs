@@ -106,7 +106,9 @@ async fn plugin_acts_as_root(env: &OperatorEnv, cluster: &Value) {
     let plugin = plugin.argument("--namespace").argument(env.namespace);
     plugin.run_with_input(&["ctl", "sample", "put", "piped"], "value").await.unwrap().success().unwrap();
     assert_eq!(plugin.run(&["ctl", "sample", "get", "piped"]).await.unwrap().success().unwrap(), "piped\nvalue\n");
-    let limited = plugin.run(&["ctl", "sample", "--user=app:one", "get", "piped"]).await.unwrap();
+    // On a saturated node, the member needs seconds to hash the password.
+    let limited = ["ctl", "sample", "--user=app:one", "--command-timeout=60s", "get", "piped"];
+    let limited = plugin.run(&limited).await.unwrap();
     assert!(limited.code == 1 && limited.stderr.contains("permission denied"), "{limited:?}");
     let members = cluster["status"]["members"].as_array().unwrap();
     let transferee = members.iter().find(|member| member["role"] == "Follower").unwrap()["name"].as_str().unwrap();

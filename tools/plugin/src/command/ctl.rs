@@ -14,9 +14,6 @@ use crate::{Error, exec, member_url};
 /// Commands of etcdctl that can read values or passwords from the standard input.
 const STDIN_COMMANDS: [&str; 4] = ["put", "txn", "user", "watch"];
 
-/// etcdctl's default of 5 s is too short on a busy node, where it shares the CPU of the member's pod.
-const COMMAND_TIMEOUT: &str = "--command-timeout=30s";
-
 pub async fn run(access: &KubeClient, name: &str, arguments: Vec<String>) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
     let pods: Vec<Pod> = access.list_for_cluster::<Pod>(name).await?.into_iter().filter(pod::is_ready).collect();
@@ -24,7 +21,6 @@ pub async fn run(access: &KubeClient, name: &str, arguments: Vec<String>) -> Res
         let hint = format!("`kubectl quorate status {name}` says why");
         return Err(Error::precondition(format!("no member of {name} serves"), hint));
     };
-    let arguments = with_defaults(vec![COMMAND_TIMEOUT.to_owned()], arguments);
     let code = if as_root::is_needed(&cluster) && !has_flag(&arguments, "--user") {
         let connection = RootConnection::open(access, &cluster, &pods).await?;
         let flags = connection.flags(&connection.endpoints());
