@@ -20,6 +20,9 @@ use crate::plan::step::{Decision, Step, Summary};
 const DISARM_PERCENT: i64 = 90;
 /// Defragmentation frees enough space only if the size in use is within this percentage of the quota.
 const MAX_IN_USE_PERCENT: i64 = 85;
+/// During a NOSPACE alarm, history is compacted down to this percentage of the quota. With less free space, the alarm
+/// would return before the members may be defragmented again.
+const COMPACTED_PERCENT: i64 = 65;
 /// Minimum interval between defragmentations of a member during a NOSPACE alarm.
 const ALARM_DEFRAG_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 /// Minimum interval between routine defragmentations of a member.
@@ -85,14 +88,22 @@ fn next_nospace_step(world: &World, view: &ClusterView, id: u64) -> Result<(Step
     };
     // A compaction waits only for the leader's rows, so the others may be larger for a moment.
     let in_use = statuses.iter().map(|status| status.in_use_bytes);
-    if let Some(why) = obstacle(in_use.clone().min().unwrap_or_default()) {
+    let least = in_use.clone().min().unwrap_or_default();
+    let compact = history::compact_older_half(world, view)
+        .map(|step| (step, "the older half of its history is compacted".to_owned()));
+    if let Some(why) = obstacle(least) {
         match view.live_data {
             LiveData::Bytes(live) => obstacle(live).map_or(Ok(()), Err)?,
             LiveData::NotReported => {}
             LiveData::Unknown => return Err("waiting for the leader to measure its live data".to_owned()),
         }
-        let step = history::compact_older_half(world, view).ok_or(why)?;
-        return Ok((step, "the older half of its history is compacted".to_owned()));
+        return compact.ok_or(why);
+    }
+    // Members that report their live data compact by themselves.
+    if let Some(compact) =
+        compact.filter(|_| view.live_data == LiveData::NotReported && !is_below(least, COMPACTED_PERCENT))
+    {
+        return Ok(compact);
     }
     if obstacle(in_use.max().unwrap_or_default()).is_some() {
         return Err("waiting until all members have removed the compacted history".to_owned());
@@ -298,6 +309,15 @@ mod tests {
         sim.alarms.insert((member, Alarm::NoSpace));
         let message = sim.converge().summary.message;
         assert!(message.contains("raise spec.storage.size") && sim.steps.len() == before, "{message}");
+    }
+
+    /// etcd's file can have enough free pages to end the alarm for a moment.
+    #[test]
+    fn history_is_compacted_although_a_defragmentation_alone_would_end_the_alarm() {
+        let (mut sim, before) = with_nospace_alarm(2040, 1650);
+        (sim.reports_live_data, sim.history_bytes) = (false, 1600 << 20);
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
+        assert_eq!(sim.step_kinds()[before..][..2], ["Compact", "Defragment"]);
     }
 
     #[test]
