@@ -4797,6 +4797,9 @@ spec:
                 required:
                 - consent
                 type: object
+                x-kubernetes-validations:
+                - message: 'survivor is left over from the earlier consent, and may lack writes by now: remove it. To choose the same member, set it again afterwards'
+                  rule: self.consent == oldSelf.consent || !has(self.survivor) || !has(oldSelf.survivor) || self.survivor != oldSelf.survivor
               repair:
                 default:
                   auto: All

@@ -234,6 +234,18 @@ mod tests {
         assert_eq!(cel_error(json!({"storage": {"size": "16Gi"}, "replicas": 5}), Some(json!({}))), None);
     }
 
+    #[test]
+    fn new_consent_does_not_inherit_the_survivor_of_an_earlier_one() {
+        let recovery =
+            |consent: &str, survivor: Option<&str>| json!({"recovery": {"consent": consent, "survivor": survivor}});
+        let earlier = || Some(recovery("c1-1", Some("a-1")));
+        assert!(cel_error(recovery("c1-2", Some("a-1")), earlier()).unwrap().contains("survivor is left over"));
+        for (consent, survivor) in [("c1-1", Some("a-1")), ("c1-2", Some("a-2")), ("c1-2", None)] {
+            assert_eq!(cel_error(recovery(consent, survivor), earlier()), None);
+        }
+        assert_eq!(cel_error(recovery("c1-2", Some("a-1")), Some(recovery("c1-2", None))), None);
+    }
+
     /// Returns whether an update of a cluster with this status is valid.
     fn is_allowed(old: &Value, new: &Value, status: &Value) -> bool {
         let [old, new] = [old, new].map(|spec| {

@@ -48,6 +48,9 @@ impl Default for Repair {
 /// restarts with `--force-new-cluster`, and the others are recreated. Writes that it doesn't have are lost.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("self.consent == oldSelf.consent || !has(self.survivor) || !has(oldSelf.survivor) || self.survivor != oldSelf.survivor").message("survivor is left over from the earlier consent, and may lack writes by now: remove it. To choose the same member, set it again afterwards")
+)]
 pub struct Recovery {
     /// The confirmation string shown in `status.message`: the cluster ID and a counter, which makes it valid for one
     /// recovery only.
