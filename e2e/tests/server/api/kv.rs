@@ -13,6 +13,8 @@ use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{AuthenticateRequest, RangeRequest};
 
+use crate::process::memory_budget::wait_for_metric;
+
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn start_member() -> (Cluster, Client) {
@@ -159,7 +161,7 @@ async fn watch_from_compacted_revision_is_cancelled() {
 
 #[tokio::test]
 async fn lease_expiry_deletes_keys_in_one_revision() {
-    let (_cluster, mut client) = start_member().await;
+    let (cluster, mut client) = start_member().await;
     let lease = client.lease_grant(2, None).await.unwrap().id();
     let with_lease = || Some(PutOptions::new().with_lease(lease));
     client.put("l/1", "v", with_lease()).await.unwrap();
@@ -173,6 +175,8 @@ async fn lease_expiry_deletes_keys_in_one_revision() {
     .await
     .unwrap();
     assert_eq!(revision(&mut client).await, before + 1);
+    let reported = wait_for_metric(&cluster.members()[0], "quorate_server_revision_before_lease_expiry", |_| true);
+    assert_eq!(reported.await, before as u64);
 }
 
 #[tokio::test]

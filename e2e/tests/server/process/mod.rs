@@ -5,7 +5,7 @@ pub(crate) mod debugging;
 mod large_reads;
 mod many_requests;
 pub(crate) mod memory;
-mod memory_budget;
+pub mod memory_budget;
 mod modes;
 mod runtime_io;
 pub(crate) mod systemd;

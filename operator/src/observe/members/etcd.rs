@@ -111,6 +111,8 @@ pub struct EndpointStatus {
     pub revision: i64,
     /// Revision of the users and roles. Read only for a comparison with the store.
     pub auth_revision: Option<u64>,
+    /// The revision at which this process first revoked an expired lease. Read only for that comparison, too.
+    pub revision_before_expiry: Option<i64>,
     /// Raft applied index.
     pub applied: u64,
     /// Raft commit index, as known to this member.

@@ -45,7 +45,8 @@ pub async fn probe_cluster(
     }
     // These denials are caused by quorum loss, not by a wrong password.
     if matches!(connections.login, Login::Unavailable) && any_denied(&responses) {
-        let statuses = join_all(targets.iter().map(scrape::status)).await.into_iter().flatten().collect();
+        let mut statuses = BTreeMap::new();
+        add_metrics(&Vec::from_iter(targets), &mut statuses).await;
         let errors = "no member can serve the operator's login".to_owned();
         return (EtcdState::Unavailable(ProbeFailure { errors, statuses, ..ProbeFailure::default() }), connections);
     }
@@ -104,9 +105,10 @@ pub async fn probe_cluster(
 /// else, but it may have the newest Raft log.
 pub(super) async fn add_metrics(targets: &[&MemberEndpoint], statuses: &mut BTreeMap<u64, EndpointStatus>) {
     for (id, scraped) in join_all(targets.iter().copied().map(scrape::status)).await.into_iter().flatten() {
-        let (last_entry, auth_revision) = (scraped.last_entry, scraped.auth_revision);
+        let EndpointStatus { last_entry, auth_revision, revision_before_expiry, .. } = scraped;
         let status = statuses.entry(id).or_insert(scraped);
         (status.last_entry, status.auth_revision) = (last_entry, auth_revision);
+        status.revision_before_expiry = revision_before_expiry;
     }
 }
 
@@ -197,6 +199,7 @@ fn convert_status(member: &str, response: Response<StatusResponse>) -> EndpointS
         term: status.raft_term,
         last_entry: None,
         auth_revision: None,
+        revision_before_expiry: None,
         has_corrupt_store: reports(etcd_error::CORRUPT_STORE),
         has_corrupt_wal: reports(etcd_error::CORRUPT_WAL),
         store_rebuilt_at,

@@ -33,6 +33,9 @@ fn parse(member: &str, text: &str) -> Option<(u64, EndpointStatus)> {
     let status = EndpointStatus {
         cluster_id: cluster_id.unwrap_or_default(),
         auth_revision: metrics::auth_revision(text),
+        revision_before_expiry: metrics::value(text, "quorate_server_revision_before_lease_expiry")
+            .map(|revision| revision as i64)
+            .filter(|revision| *revision > 0),
         last_entry: metrics::last_entry(text),
         revision: metrics::value(text, "etcd_debugging_mvcc_current_revision").unwrap_or_default() as i64,
         applied: metrics::value(text, "etcd_server_proposals_applied_total").unwrap_or_default() as u64,

@@ -41,13 +41,15 @@ fn newest_on_pvcs(world: &World) -> Option<&EndpointStatus> {
     statuses.values().max_by_key(|status| (status.revision, status.auth_revision))
 }
 
-/// Returns the revision at which the members on retained PVCs first had a quorum. Leases expire while they wait, so
-/// their current revision would pass that of the store.
+/// Returns the revision that the retained PVCs had. Leases expire while their members wait, so the current revision would
+/// pass that of the store. A member forgets the earlier one when it restarts, so the PVCs get it as an annotation.
 pub fn revision_of_pvcs(world: &World) -> Option<i64> {
-    lineage_of_pvcs(world).and(world.etcd.view())?;
+    let view = lineage_of_pvcs(world).and(world.etcd.view())?;
     let current = newest_on_pvcs(world).map(|status| status.revision);
+    let reported = view.statuses.values().filter_map(|status| status.revision_before_expiry);
     let pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
-    pvcs.filter_map(|pvc| pvc.annotations().get(label::FOUND_AT_REVISION)?.parse().ok()).chain(current).min()
+    let annotated = pvcs.filter_map(|pvc| pvc.annotations().get(label::FOUND_AT_REVISION)?.parse().ok());
+    annotated.chain(reported).chain(current).min()
 }
 
 /// Returns the user's consent, if the operator is about to choose a survivor by itself.

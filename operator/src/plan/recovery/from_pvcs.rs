@@ -358,7 +358,12 @@ mod tests {
         view_mut(&mut lagging).statuses.values_mut().for_each(|status| status.auth_revision = Some(1));
         assert!(super::comparison::hold_pvcs(&lagging).is_some());
 
-        // Expired leases have raised the revision since.
+        // Expired leases have raised the revision before the operator has seen it.
+        let mut expired = world.clone();
+        status_mut(&mut expired, 0).revision_before_expiry = Some(own - 1);
+        assert!(super::comparison::hold_pvcs(&expired).is_some());
+
+        // The member that knew it has restarted.
         let annotations = world.members[0].pvc.as_mut().unwrap().annotations_mut();
         annotations.insert(label::FOUND_AT_REVISION.to_owned(), (own - 1).to_string());
         assert!(super::comparison::hold_pvcs(&world).is_some());

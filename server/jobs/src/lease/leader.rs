@@ -362,6 +362,9 @@ impl TermState<'_> {
             let request =
                 pb::InternalRaftRequest { lease_revoke: Some(pb::LeaseRevokeRequest { id }), ..Default::default() };
             let (raft, term, metrics) = (self.leader.raft.clone(), self.term, self.leader.metrics.clone());
+            if metrics.lease.revision_before_expiry.get() == 0 {
+                metrics.lease.revision_before_expiry.set(self.leader.store.revision());
+            }
             let proposer = raft.clone();
             let revocation = Box::pin(async move { proposer.propose_in_term(term, request).await });
             let revocation = self.leader.observer.observe(id, revocation);

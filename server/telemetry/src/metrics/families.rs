@@ -300,6 +300,10 @@ pub(super) fn lease(b: &mut Builder) -> Lease {
         revoked: b.counter("etcd_debugging_lease_revoked_total", "Leases revoked"),
         renewed: b.counter("etcd_debugging_lease_renewed_total", "Leases renewed while this member was the leader"),
         expired: b.counter("etcd_debugging_server_lease_expired_total", "Leases that expired"),
+        revision_before_expiry: b.gauge(
+            "quorate_server_revision_before_lease_expiry",
+            "Revision at which this process first revoked an expired lease, or 0",
+        ),
         ttl: b.histogram("etcd_debugging_lease_ttl_total", "Time to live of granted leases", buckets(1.0, 24)),
         auth_revision: b.gauge("etcd_debugging_auth_revision", "Revision of the auth store"),
     }

@@ -160,6 +160,8 @@ pub struct Lease {
     pub revoked: Counter,
     pub renewed: Counter,
     pub expired: Counter,
+    /// 0 until this process has proposed to revoke an expired lease.
+    pub revision_before_expiry: Gauge,
     /// TTLs of granted leases, in seconds.
     pub ttl: Histogram,
     pub auth_revision: Gauge,

@@ -337,6 +337,7 @@ pub(super) mod tests {
         let due = decide_at(&new, "2026-11-28T05:00:01Z", Vec::new());
         assert_eq!(created(&due).as_deref(), Some("s-20261128050000"));
         assert_eq!(due.create.as_ref().unwrap().labels()[label::SCHEDULE], "s");
+        assert_eq!(due.create.as_ref().unwrap().spec.cluster_name, new.spec.cluster_name);
         let handled = schedule(json!({}), json!({"lastTime": due.status.last_time}));
         assert_eq!(created(&decide_at(&handled, "2026-11-28T05:00:02Z", Vec::new())), None);
         let immediate = schedule(json!({"immediate": true}), json!({}));
