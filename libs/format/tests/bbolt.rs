@@ -63,6 +63,15 @@ fn multi_level_tree_round_trips_and_passes_check() {
     }
     assert_eq!(bucket.get(&100_000_u64.to_be_bytes()).unwrap(), None);
     assert_eq!(bucket.get(b"").unwrap(), None);
+    // Each of these falls between two keys, and some between two pages.
+    for row in (0_u64..1000).chain([77_777, 99_998]) {
+        let mut rows = bucket.rows_from(&[&row.to_be_bytes()[..], b"+"].concat()).unwrap();
+        assert_eq!(rows.next().unwrap().unwrap().key, (row + 1).to_be_bytes().as_slice());
+    }
+    for (from, count) in [(&[][..], 100_000), (&77_777_u64.to_be_bytes(), 22_223), (&[0xff], 0)] {
+        let mut rows = bucket.rows_from(from).unwrap();
+        assert_eq!(std::iter::from_fn(|| rows.next().unwrap()).count(), count);
+    }
     assert_eq!(bucket.last().unwrap().unwrap().key, 99_999_u64.to_be_bytes().as_slice());
     assert!(reader.bucket(b"lease").unwrap().unwrap().last().unwrap().is_none());
     assert!(reader.bucket(b"absent").unwrap().is_none());

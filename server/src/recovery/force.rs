@@ -211,7 +211,8 @@ async fn force_new_cluster(
     }
     // Many procedures for etcd force a member right after its restore, which has begun a timeline already.
     if drops_voters || last_term > RESTORED_TERM {
-        let forced = ForcedRecovery { cluster_id, nonce: rand::random(), keeps_revision: !drops_voters };
+        let uncommitted = wal.last().index.saturating_sub(state.commit);
+        let forced = ForcedRecovery { cluster_id, nonce: rand::random(), keeps_revision: !drops_voters, uncommitted };
         payloads.push((EntryKind::Normal, forced.to_entry()));
     }
     let entry = |(index, (kind, data))| wal::Entry { kind, position: Position::new(term, index), data };

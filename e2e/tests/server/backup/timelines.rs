@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::cli::{Fixture, WAIT_TIMEOUT, target_flags, unstarted};
 use super::latest::{record, start_with};
 use super::undo::{contents, endpoints, write};
+use crate::process::memory_budget::wait_for_metric;
 
 async fn restore(fixture: &Fixture, flags: &str) -> (Cluster, String) {
     let (cluster, _) = start_with(fixture, &format!("restore {flags}")).await;
@@ -46,6 +47,14 @@ async fn wait_for_users(fixture: &Fixture, timeline: &Value) {
         Ok(Check::from_result(states.read_dir().is_ok_and(|mut all| all.any(is_stored)).then_some(()).ok_or("none")))
     };
     wait::until("the recorded users", WAIT_TIMEOUT, has_state).await.unwrap();
+}
+
+async fn wait_for_refusal(fixture: &Fixture, flags: &str, text: &str) {
+    let is_refused = async || {
+        let output = fixture.cli.run(&fixture.args(&format!("verify {flags}"))).await?;
+        Ok(if output.stdout.contains(text) { Check::Ready(()) } else { Check::Pending(output.stdout) })
+    };
+    wait::until("a refusal", WAIT_TIMEOUT, is_refused).await.unwrap();
 }
 
 /// Stops the only member, and returns a copy of its data directory.
@@ -163,26 +172,38 @@ async fn forced_recovery_reuses_no_revision_and_needs_no_new_backup() {
     assert_eq!(restore(&fixture, "").await.1, "common=1 new=1");
 }
 
-#[tokio::test]
-async fn proposals_of_a_deposed_leader_are_not_taken_for_the_recorded_writes() {
+/// The last proposal equals the last recorded write. The write before it is in a chunk, or in a backup.
+async fn refuse_to_continue_a_deposed_leader(is_in_backup: bool) {
     // A leader appends proposals for this long after its followers have stopped.
     let builder = Cluster::builder(Flavour::Quorate, 3).flag("--election-timeout=4000");
     let (fixture, mut cluster) = (Fixture::new(), builder.start().await.unwrap());
     fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
     cluster.transfer_leadership(0).await.unwrap();
-    let client = cluster.members()[0].client().await.unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    write(&mut client, "common=1").await;
     for at in [1, 2] {
         cluster.member(at).running().unwrap().pause().unwrap();
     }
-    let propose = async |key: &str| client.clone().put(key, "", None).await.unwrap_err();
-    tokio::join!(propose("failed1"), propose("failed2"));
+    let (leader, last_index) = (&cluster.members()[0], "quorate_server_last_entry_index");
+    let before = wait_for_metric(leader, last_index, |_| true).await;
+    let propose = async |key: &str| client.clone().put(key, "1", None).await.unwrap_err();
+    tokio::join!(propose("failed"), async {
+        wait_for_metric(leader, last_index, |index| index > before).await;
+        propose("retried").await
+    });
     cluster.kill_all().unwrap();
     for at in [1, 2] {
         cluster.launch(at).unwrap();
     }
     cluster.member(1).ready().await.unwrap();
     let _recorder = fixture.record(&format!("--endpoints={} --interval-ms=100", cluster.endpoints().join(","))).await;
-    let recorded = write(&mut cluster.members()[1].client().await.unwrap(), "a=1 a=2").await;
+    let take = |cluster: &Cluster, at: usize| format!("take --endpoints={}", cluster.members()[at].client_url());
+    let mut client = cluster.members()[1].client().await.unwrap();
+    write(&mut client, "acknowledged=1").await;
+    if is_in_backup {
+        fixture.succeeds(&take(&cluster, 1)).await;
+    }
+    let recorded = write(&mut client, "retried=1").await;
     fixture.wait_for_verify(&format!("--at-revision={recorded}")).await;
     for at in [1, 2] {
         cluster.member(at).kill().unwrap();
@@ -192,16 +213,49 @@ async fn proposals_of_a_deposed_leader_are_not_taken_for_the_recorded_writes() {
     cluster.member(0).flag("--force-new-cluster");
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
-    let forced = contents(&mut cluster.members()[0].client().await.unwrap()).await;
-    assert_eq!(forced, "failed1= failed2=");
-    let is_refused = async || {
-        let output = fixture.cli.run(&fixture.args("verify --latest")).await?;
-        Ok(if output.stdout.contains("other writes") { Check::Ready(()) } else { Check::Pending(output.stdout) })
-    };
-    wait::until("the origin of the forced member", WAIT_TIMEOUT, is_refused).await.unwrap();
-    fixture.fails(&format!("restore {}", target_flags(&unstarted())), "ChangesMissing").await;
-    fixture.succeeds(&format!("take --endpoints={}", cluster.members()[0].client_url())).await;
+    let mut client = cluster.members()[0].client().await.unwrap();
+    let last = write(&mut client, "new=1").await;
+    let forced = contents(&mut client).await;
+    assert_eq!(forced, "common=1 failed=1 new=1 retried=1");
+    // Only a command that opens the backup sees the writes in it.
+    match is_in_backup {
+        true => _ = fixture.wait_for_verify(&format!("--at-revision={last}")).await,
+        false => wait_for_refusal(&fixture, &format!("--at-revision={last}"), "other writes").await,
+    }
+    let undo = format!("undo --prefix=f --at-revision={last} --yes --endpoints={}", cluster.members()[0].client_url());
+    for command in [format!("restore {}", target_flags(&unstarted())), undo] {
+        let message = fixture.fails(&command, "ChangesMissing").await;
+        assert!(message.contains("other writes"), "{message}");
+    }
+    fixture.succeeds(&take(&cluster, 0)).await;
     assert_eq!(restore(&fixture, "").await.1, forced);
+}
+
+#[tokio::test]
+async fn proposals_of_a_deposed_leader_are_not_taken_for_the_recorded_writes() {
+    refuse_to_continue_a_deposed_leader(false).await;
+}
+
+#[tokio::test]
+async fn proposals_of_a_deposed_leader_are_not_taken_for_the_writes_in_a_backup() {
+    refuse_to_continue_a_deposed_leader(true).await;
+}
+
+#[tokio::test]
+async fn forced_member_continues_a_backup_that_has_its_last_writes() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::builder(Flavour::Quorate, 3).start().await.unwrap());
+    write(&mut cluster.client().await.unwrap(), "a=1 b=1 a").await;
+    cluster.common_revision().await.unwrap();
+    fixture.succeeds(&format!("take {}", endpoints(&cluster))).await;
+    cluster.kill_all().unwrap();
+    cluster.member(0).flag("--force-new-cluster");
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    let _recorder =
+        fixture.record(&format!("--endpoints={} --interval-ms=100", cluster.members()[0].client_url())).await;
+    let last = write(&mut cluster.members()[0].client().await.unwrap(), "c=1").await;
+    fixture.wait_for_verify(&format!("--at-revision={last}")).await;
+    assert_eq!(restore(&fixture, "").await.1, "b=1 c=1");
 }
 
 /// The copy has a write that the recorder has missed, or lacks one that it has stored.
@@ -246,11 +300,7 @@ async fn member_that_went_back_before_it_was_forced_is_not_joined_to_the_abandon
     let mut recorder = fixture.start_recorder(&format!("{} --interval-ms=100", endpoints(&cluster)));
     recorder.wait_for_log("differs from the recorded one").await.unwrap();
     let restore = fixture.args(&format!("restore {}", target_flags(&unstarted())));
-    let is_refused = async || {
-        let output = fixture.cli.run(&fixture.args("verify --latest")).await?;
-        Ok(if output.stdout.contains("ChangesMissing") { Check::Ready(()) } else { Check::Pending(output.stdout) })
-    };
-    wait::until("the marked rollback", WAIT_TIMEOUT, is_refused).await.unwrap();
+    wait_for_refusal(&fixture, "--latest", "ChangesMissing").await;
     assert_eq!(fixture.cli.run(&restore).await.unwrap().code, 1);
 }
 

@@ -156,6 +156,12 @@ impl<'a> Bucket<'a> {
         Rows::new(self.reader, self.root.clone())
     }
 
+    /// Returns the rows in key order, starting at the first one that isn't below `key`.
+    pub fn rows_from(&self, key: &[u8]) -> Result<Rows<'a>, Error> {
+        let mut rows = self.rows();
+        rows.seek(key).map(|()| rows)
+    }
+
     /// Returns the row with the highest key.
     pub fn last(&self) -> Result<Option<Row>, Error> {
         let mut page = self.root.page(self.reader)?;
@@ -261,7 +267,7 @@ impl Page {
     }
 
     /// Binary search: returns the index of the first element whose key doesn't satisfy `before`.
-    fn partition_point(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
+    pub(super) fn partition_point(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = low.midpoint(high);

@@ -47,6 +47,23 @@ impl<'a> Rows<'a> {
         result
     }
 
+    /// Skips the rows below `key`. Must be called before the first row is read.
+    pub(super) fn seek(&mut self, key: &[u8]) -> Result<(), Error> {
+        if let Some(root) = self.start.take() {
+            self.descend(root.page(self.reader)?)?;
+        }
+        while let Some((page, at)) = self.path.last_mut() {
+            if page.is_leaf() {
+                *at = page.partition_point(|other| other < key)?;
+                break;
+            }
+            *at = page.partition_point(|other| other <= key)?.max(1);
+            let (_, child) = page.child(*at - 1)?;
+            self.descend(self.reader.page(child)?)?;
+        }
+        Ok(())
+    }
+
     fn advance(&mut self) -> Result<Option<LeafElement>, Error> {
         if let Some(root) = self.start.take() {
             self.descend(root.page(self.reader)?)?;

@@ -28,6 +28,9 @@ pub struct ForcedRecovery {
     /// False if it has removed voters, which may have served later revisions.
     #[prost(bool, tag = "3")]
     pub keeps_revision: bool,
+    /// The number of entries that it has committed without knowing whether a quorum had them.
+    #[prost(uint64, tag = "4")]
+    pub uncommitted: u64,
 }
 
 impl ForcedRecovery {
@@ -48,10 +51,20 @@ pub(super) fn begin_at_bootstrap(exec: &mut Execution<'_>, nonce: u64) {
 
 /// A bump raises the revision above any that a client may have seen, and compacts there, so that it lists again.
 pub(super) fn begin_after_force(exec: &mut Execution<'_>, forced: ForcedRecovery) -> Result<(), Error> {
-    let (ForcedRecovery { cluster_id, nonce, keeps_revision }, revision) = (forced, exec.state.revision);
+    let (ForcedRecovery { cluster_id, nonce, keeps_revision, uncommitted }, revision) = (forced, exec.state.revision);
     let former = exec.state.cluster.timeline.clone().unwrap_or_default();
-    let last_row_sha256 = last_row_sha256(exec)?;
-    let parent = Some(Parent { cluster_id, nonce: former.nonce, revision, last_row_sha256, ..Parent::default() });
+    // An entry makes at most one revision. The last one always counts, because the data directory may be an old copy
+    // that has taken other writes. Rows of compacted revisions may be gone, and revision 1 has none.
+    let last_rows_after = revision.saturating_sub_unsigned(uncommitted.max(1)).max(exec.state.compacted).max(1);
+    let last_rows_sha256 = rows_sha256(exec, last_rows_after)?;
+    let parent = Some(Parent {
+        cluster_id,
+        nonce: former.nonce,
+        revision,
+        last_rows_sha256,
+        last_rows_after,
+        ..Parent::default()
+    });
     // Only one earlier recovery is kept, because the record must fit in a header.
     let of_parent = former.recovery.map(|recovery| Box::new(Recovery { of_parent: None, ..recovery }));
     let first_revision = if keeps_revision { revision } else { revision + Timeline::BUMP };
@@ -63,19 +76,14 @@ pub(super) fn begin_after_force(exec: &mut Execution<'_>, forced: ForcedRecovery
     compaction::compact(exec, &pb::CompactionRequest { revision: first_revision, physical: false }).map(drop)
 }
 
-/// Returns nothing for a compacted revision, because its rows may be gone.
-fn last_row_sha256(exec: &Execution<'_>) -> Result<Bytes, Error> {
-    let (revision, mut last) = (exec.state.revision, Bytes::new());
-    let sha256 = |row: &[u8]| Bytes::copy_from_slice(&Sha256::digest(row));
-    match exec.batch.rows.last() {
-        _ if revision <= exec.state.compacted => {}
-        Some((key, row)) if key.revision().main == revision => last = sha256(row),
-        _ => exec.state.backend.scan(Family::Key, &RowKey::bound(revision), None, &mut |_, row| {
-            last = sha256(row);
-            ControlFlow::Continue(())
-        })?,
-    }
-    Ok(last)
+fn rows_sha256(exec: &Execution<'_>, after: i64) -> Result<Bytes, Error> {
+    let mut sha256 = Sha256::new();
+    exec.state.backend.scan(Family::Key, &RowKey::bound(after + 1), None, &mut |_, row| {
+        sha256.update(row);
+        ControlFlow::Continue(())
+    })?;
+    exec.batch.rows.iter().filter(|(key, _)| key.revision().main > after).for_each(|(_, row)| sha256.update(row));
+    Ok(Bytes::copy_from_slice(&sha256.finalize()))
 }
 
 fn set(exec: &mut Execution<'_>, timeline: Timeline) {

@@ -134,7 +134,7 @@ impl Restore {
             false => state.access(&snapshot).await?,
         };
         prepared.replaced = buckets;
-        let revision = match changes.replay(&base) {
+        let revision = match changes.replay(Some(&snapshot))? {
             Some(replay) if compacts => {
                 prepared.last_versions.insert(LastVersions::find(replay, base.revision).await?).reached
             }
@@ -151,8 +151,9 @@ impl Restore {
         let parent = Some(Parent { cluster_id, nonce, branch, revision, backup, ..Parent::default() });
         let recovery = Recovery { first_revision: bumped_to.unwrap_or(revision), parent, ..Recovery::default() };
         prepared.begin_timeline(&snapshot, &manifest.database_sha256, recovery)?;
+        let replay = changes.replay(Some(&snapshot))?;
         let RestoreOutcome { written, cluster_id: new_id, database_bytes, reached, keys_with_assumed_ttl } =
-            prepared.restore(snapshot, bumped_to.or(state.last_bump()), None, changes.replay(&base)).await?;
+            prepared.restore(snapshot, bumped_to.or(state.last_bump()), None, replay).await?;
         let received = reached.and_then(|reached| reached.time());
         let assumed = (keys_with_assumed_ttl > 0).then(|| {
             format!("keys whose lease's TTL wasn't recorded, and is now {LOST_LEASE_TTL_S} s: {keys_with_assumed_ttl}")

@@ -18,7 +18,7 @@ use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, SelectedBackup, SelectedState, StateSelector, TargetTime};
 use crate::timeline::Overview;
 use crate::transfer;
-use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Past, Plan, Rules, Source, Spool};
+use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Past, Plan, Rules, Spool};
 
 /// Brings an earlier state of one prefix back into the running cluster
 #[derive(clap::Args)]
@@ -119,19 +119,15 @@ impl Undo {
             return Ok((None, Past::from_cluster(cluster, &self.prefix, at, self.until_revision, spool).await?));
         };
         let (store, keys) = (access.open()?, access.keys()?);
-        let SelectedState { backup, segments, .. } = self.choose(&store, &keys, cluster).await?;
+        let state = self.choose(&store, &keys, cluster).await?;
         let file = tempfile::tempfile_in(&dir).map_err(Error::Spool)?;
         let snapshot =
-            transfer::download(&*store, &backup.manifest, &keys, file).await.map_err(restore::Error::from)?;
-        let at = self.choice.recovery_target();
+            transfer::download(&*store, &state.backup.manifest, &keys, file).await.map_err(restore::Error::from)?;
         let until = self.until.map(|until| RecoveryTarget::UnixMs(until.time.as_millisecond()));
-        let source = Source {
-            prefix: self.prefix.clone(),
-            segments,
-            // A backup alone must work without a change log.
-            until: at.and(until.or(self.until_revision.map(RecoveryTarget::Revision))),
-        };
-        Ok((Some(backup), Past::read(source, snapshot, spool).await?))
+        // A backup alone must work without a change log.
+        let until = self.choice.recovery_target().and(until.or(self.until_revision.map(RecoveryTarget::Revision)));
+        let past = Past::read(&state, snapshot, self.prefix.clone(), until, spool).await?;
+        Ok((Some(state.backup), past))
     }
 
     /// Prefers the running cluster's backups, because a store also has those from before a restore.

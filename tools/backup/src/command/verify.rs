@@ -9,7 +9,7 @@ use super::flags::StoreAccess;
 use crate::codec::DecryptionKeys;
 use crate::manifest::Encryption;
 use crate::report::Failure;
-use crate::restore::{ReplayBase, SelectedBackup, SelectedState, StateSelector};
+use crate::restore::{SelectedBackup, SelectedState, StateSelector};
 use crate::transfer;
 
 /// Verifies a backup by reading all of it; writes nothing
@@ -46,11 +46,10 @@ impl Verify {
         read.map_err(|error| Failure::new(error.reason(), &error))?;
         let checked = if should_decode { "contents" } else { "checksums" };
         let mut report = json!({"verified": manifest.report(), "opened": should_decode, "checked": checked});
-        let changes = state.list_changes().await?;
-        if let Some((last, replay)) = segments.last().zip(changes.replay(&ReplayBase::from_revision(manifest.revision)))
-        {
+        if let Some(last) = segments.last() {
             last.recording(manifest).await?.verify().await?;
-            let reached = replay.dry_run().await?;
+        }
+        if let Some(reached) = state.dry_run().await? {
             report["reached"] = json!(reached.revision);
             report["reachedTime"] = json!(reached.time().unwrap_or(manifest.taken));
         } else if self.choice.latest {

@@ -3,6 +3,7 @@
 //! - [`choose`] selects the backup, and [`Replay`] streams the changes after it.
 //! - [`LastVersions`] selects those that outlast the compaction after a revision bump.
 //! - [`StateSelector`] adds the [`segments`] of changes, which may span several timelines.
+//! - [`fork_check`] refuses to join them where a forced member had other writes.
 //! - [`NewMember`] holds the new member's flags and writes its data directory.
 //! - [`provenance`] recognizes a directory that the same command has written.
 //! - [`access`] chooses the recorded users, roles and policy.
@@ -13,8 +14,8 @@ pub mod access;
 mod auth;
 mod data_dir;
 mod error;
+mod fork_check;
 mod last_versions;
-
 mod provenance;
 mod replay;
 mod segments;

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::error::Error as StdError;
+use std::mem::take;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -9,13 +10,13 @@ use futures::StreamExt;
 use jiff::Timestamp;
 use prost::Message;
 use quorate_format::bbolt::{self, Reader};
-use quorate_format::hex;
 use quorate_format::revision::RevisionKey;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_restore::database::{Change, Changes};
 use tokio::sync::mpsc;
 
 use super::Error;
+use super::fork_check::ForkCheck;
 use crate::changes::{
     Chunk, ChunkChain, ChunkName, ChunkRelevance, ChunkStore, ChunkStoreError, Lease, RecoveryPoint, RecoveryTarget,
     Row, RowDigest,
@@ -85,8 +86,7 @@ pub struct Replay {
     lost: LostLeases,
     /// The replay of the timeline that continues at this one's target.
     successor: Option<Box<Replay>>,
-    /// The hexadecimal digest of the row that the successor has at this one's target.
-    last_row_sha256: Option<String>,
+    forks: ForkCheck,
 }
 
 /// The leases whose TTLs weren't recorded, and the keys that are attached to them at this point of the replay.
@@ -153,7 +153,7 @@ impl Replay {
             has_ended: false,
             lost: LostLeases::default(),
             successor: None,
-            last_row_sha256: None,
+            forks: ForkCheck::default(),
         }
     }
 
@@ -162,14 +162,8 @@ impl Replay {
         Self { successor: Some(Box::new(successor)), ..self }
     }
 
-    /// Makes the replay fail if it reaches its target with another row.
-    pub fn ending_with(self, last_row_sha256: Option<String>) -> Self {
-        Self { last_row_sha256, ..self }
-    }
-
-    fn has_diverged(&self) -> bool {
-        let differs = |(link, expected): (RowDigest, &String)| hex(&link.value_sha256) != *expected;
-        self.chain.is_complete() && self.chain.link().zip(self.last_row_sha256.as_ref()).is_some_and(differs)
+    pub(super) fn checked_by(self, forks: ForkCheck) -> Self {
+        Self { forks, ..self }
     }
 
     /// Lists the chunks that are needed, and starts their replay.
@@ -197,9 +191,9 @@ impl Replay {
 
     /// Returns the point reached, unless that isn't the target. Must be called after the last change.
     pub fn finish(self) -> Result<RecoveryPoint, Error> {
+        self.forks.finish(self.chain.reached().revision)?;
         match self.chain.outage() {
             Some(outage) => Err(Error::Outage(outage)),
-            None if self.has_diverged() => Err(Error::Diverged(self.chain.reached().revision)),
             None if self.chain.is_complete() => Ok(self.chain.reached()),
             None => Err(Error::ChangesMissing(self.chain.reached())),
         }
@@ -242,12 +236,9 @@ impl Changes for Replay {
     fn next(&mut self) -> Result<Option<Change>, Box<dyn StdError + Send + Sync>> {
         while self.ready.is_empty() && !self.has_ended {
             if self.chain.is_complete() {
-                if self.has_diverged() {
-                    break;
-                }
                 let Some(mut successor) = self.successor.take() else { break };
                 successor.chain.continue_after(&self.chain);
-                *self = Self { lost: std::mem::take(&mut self.lost), ..*successor };
+                *self = Self { lost: take(&mut self.lost), forks: take(&mut self.forks), ..*successor };
                 continue;
             }
             let Some(fetched) = self.chunks.blocking_recv() else {
@@ -261,6 +252,7 @@ impl Changes for Replay {
                 ChunkRelevance::Needed => {
                     let (leases, rows) = self.chain.append(chunk);
                     self.lost.add(&leases, &rows);
+                    rows.iter().for_each(|row| self.forks.add(&row.key, &row.value));
                     self.ready.extend(leases.into_iter().map(lease));
                     self.ready.extend(rows.into_iter().map(|row| Change::Row { key: row.key, value: row.value }));
                 }

@@ -6,11 +6,12 @@ use object_store::ObjectStore;
 use quorate_format::bbolt::Reader;
 
 use super::access::{Access, Recording};
+use super::fork_check::ForkCheck;
 use super::{Error, Replay, ReplayBase, SelectedState, await_recorder};
-use crate::changes::{ChunkName, ChunkStore, Log, RecoveryTarget};
+use crate::changes::{ChunkName, ChunkStore, Log, RecoveryPoint, RecoveryTarget};
 use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
-use crate::timeline::TimelineId;
+use crate::timeline::{LastRows, TimelineId};
 
 const LATER_ACCESS_NOT_RECORDED: &str = "users, roles and passwords are those of an earlier timeline, because their \
     later changes are not recorded: repeat them, such as the deletion of a user";
@@ -24,8 +25,8 @@ pub struct Segment {
     /// Whether the target is the end of the change log, which is then in `log`.
     pub is_latest: bool,
     pub log: Option<Log>,
-    /// What the next timeline has at the target. See [`Fork::last_row_sha256`](crate::timeline::Fork::last_row_sha256).
-    pub last_row_sha256: Option<String>,
+    /// What the next timeline has up to the target, if a forced recovery began it.
+    pub last_rows: Option<LastRows>,
 }
 
 /// The chunks of all segments. They are listed once, so that each replay reads the same.
@@ -43,7 +44,7 @@ impl Segment {
             target: RecoveryTarget::Revision(after),
             is_latest: false,
             log: None,
-            last_row_sha256: None,
+            last_rows: None,
         }
     }
 
@@ -79,6 +80,12 @@ impl SelectedState {
         Ok(listed)
     }
 
+    /// Reads all changes after the backup, because only that finds a gap. Returns `None` if there is no segment.
+    pub async fn dry_run(&self) -> Result<Option<RecoveryPoint>, Error> {
+        let Some(replay) = self.list_changes().await?.replay(None)? else { return Ok(None) };
+        replay.dry_run().await.map(Some)
+    }
+
     /// Returns the last bump of the revision between the segments. The cluster was compacted there.
     pub fn last_bump(&self) -> Option<i64> {
         let mut forks = self.segments.iter().zip(self.segments.iter().skip(1));
@@ -104,14 +111,18 @@ impl SelectedState {
 }
 
 impl ListedChanges<'_> {
-    /// Starts a replay on the backup's `base`. Returns `None` if there is no segment.
-    pub fn replay(&self, base: &ReplayBase) -> Option<Replay> {
-        let replays = self.segments.iter().enumerate().map(|(index, (segment, names))| {
-            let Segment { chunk_store, after, target, last_row_sha256, .. } = segment;
-            let base = if index == 0 { base } else { &ReplayBase::from_revision(*after) };
-            Replay::start(chunk_store.clone(), names.clone(), chunk_store.cluster_id(), base, *target)
-                .ending_with(last_row_sha256.clone())
-        });
-        replays.rev().reduce(|later, earlier| earlier.followed_by(later))
+    /// Starts a replay on the backup's `snapshot`. Returns `None` if there is no segment.
+    ///
+    /// Without the snapshot, the replay can't check that the backup has the same history as the changes.
+    pub fn replay(&self, snapshot: Option<&Reader>) -> Result<Option<Replay>, Error> {
+        let mut base = snapshot.map(ReplayBase::from_snapshot).transpose()?;
+        let replays =
+            Vec::from_iter(self.segments.iter().map(|(Segment { chunk_store, after, target, .. }, names)| {
+                let base = base.take().unwrap_or_else(|| ReplayBase::from_revision(*after));
+                Replay::start(chunk_store.clone(), names.clone(), chunk_store.cluster_id(), &base, *target)
+            }));
+        let forks = ForkCheck::new(self.segments.iter().map(|(segment, _)| *segment), snapshot)?;
+        let replay = replays.into_iter().rev().reduce(|later, earlier| earlier.followed_by(later));
+        Ok(replay.map(|replay| replay.checked_by(forks)))
     }
 }

@@ -78,8 +78,8 @@ impl StateSelector {
         for (id, origin, fork) in descendants {
             let chunk_store = ChunkStore::for_timeline(id, store.clone(), keys.clone()).at(origin.time);
             let parent = std::mem::replace(&mut last, Segment::new(chunk_store, origin.first_revision));
-            let (target, last_row_sha256) = (RecoveryTarget::Revision(fork.revision), fork.last_row_sha256.clone());
-            segments.push(Segment { target, last_row_sha256, ..parent });
+            let (target, last_rows) = (RecoveryTarget::Revision(fork.revision), fork.last_rows.clone());
+            segments.push(Segment { target, last_rows, ..parent });
         }
         if self.latest && choice.id.is_none() {
             check_is_newest(&overview.backups, &backup.manifest, &last, &overview.survey).await?;

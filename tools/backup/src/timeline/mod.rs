@@ -12,5 +12,5 @@ pub mod record;
 pub mod tree;
 
 pub use id::TimelineId;
-pub use origin::{End, Fork, Origin};
+pub use origin::{End, Fork, LastRows, Origin};
 pub use overview::Overview;

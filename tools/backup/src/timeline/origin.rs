@@ -40,8 +40,16 @@ pub struct Fork {
     pub revision: i64,
     /// The backup that a restore has used.
     pub backup: Option<String>,
-    /// The SHA-256 of the last row that a forced member had at that revision, in hexadecimal.
-    pub last_row_sha256: Option<String>,
+    /// The last writes that a forced member had.
+    pub last_rows: Option<LastRows>,
+}
+
+/// The rows of all revisions from `after + 1` to a fork.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastRows {
+    pub after: i64,
+    /// The digest of their values, in hexadecimal.
+    pub sha256: String,
 }
 
 /// How far a timeline reaches. Its times show that an idle cluster still runs. They are compared only with earlier times
@@ -104,7 +112,7 @@ impl Origin {
         let Some(fork) = self.parent.as_mut().filter(|fork| fork.revision == self.first_revision) else { return };
         if let Some(stored) = self.seen.get(&fork.timeline).filter(|stored| stored.revision < fork.revision) {
             (fork.revision, self.first_revision) = (stored.revision, stored.revision);
-            fork.last_row_sha256 = None;
+            fork.last_rows = None;
         }
     }
 
@@ -122,15 +130,16 @@ impl Origin {
 
 impl Fork {
     fn new(parent: Parent, child: &TimelineId) -> Self {
-        let Parent { cluster_id, nonce, branch, revision, backup, last_row_sha256 } = parent;
+        let Parent { cluster_id, nonce, branch, revision, backup, last_rows_sha256, last_rows_after } = parent;
         // A member knows nothing about branches, and a forced recovery keeps the flags of its backups.
         let branch = match cluster_id == child.cluster_id {
             true => child.branch.clone(),
             false => layout::parse_branch(&branch).ok(),
         };
         let backup = Some(backup).filter(|id| !id.is_empty());
-        let last_row_sha256 = Some(hex(&last_row_sha256)).filter(|digits| !digits.is_empty());
-        Self { timeline: TimelineId { cluster_id, nonce, branch }, revision, backup, last_row_sha256 }
+        let last_rows =
+            (!last_rows_sha256.is_empty()).then(|| LastRows { after: last_rows_after, sha256: hex(&last_rows_sha256) });
+        Self { timeline: TimelineId { cluster_id, nonce, branch }, revision, backup, last_rows }
     }
 }
 

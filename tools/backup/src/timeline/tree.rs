@@ -232,7 +232,7 @@ mod tests {
                         let (parent, root) = (which.get(&all).id.clone(), *which.get(&roots));
                         let seen = relatives(&parent, &all, &origins).into_iter().map(|other| (other.id.clone(), other.end));
                         let new = timeline(&format!("{:x}", 0x100 + number), [day; 2], [BUMP; 2]);
-                        let parent = Some(Fork { timeline: parent, revision: 1, backup: None, last_row_sha256: None });
+                        let parent = Some(Fork { timeline: parent, revision: 1, backup: None, last_rows: None });
                         let origin = Origin { parent, first_revision: BUMP, time: new.first_time, seen: seen.collect() };
                         model.retain(|name| all.iter().zip(&roots).any(|(one, of)| one.id.to_string() == *name && *of != root));
                         origins.insert(new.id.clone(), origin.clone());

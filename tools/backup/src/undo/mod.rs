@@ -15,7 +15,7 @@ mod write;
 
 pub use cluster::Cluster;
 pub use error::Error;
-pub use past::{Past, Source};
+pub use past::Past;
 pub use plan::{Counts, Difference, Plan};
 pub use quorate_undo::{Action, End, Rules};
 pub use spool::Spool;

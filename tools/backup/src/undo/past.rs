@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use super::{Cluster, Error, Spool};
 use crate::changes::{ChunkStore, RecoveryTarget};
-use crate::restore::{self, Replay, ReplayBase, Segment};
+use crate::restore::{self, Replay, ReplayBase, SelectedState};
 
 /// The keys that an undo may write.
 pub struct Past {
@@ -35,26 +35,33 @@ pub(super) struct PastKey {
     pub(super) after: After,
 }
 
-/// Where a [`Past`] is read from.
-pub struct Source {
-    pub prefix: Bytes,
-    /// The changes from the snapshot to the last good state.
-    pub segments: Vec<Segment>,
-    pub until: Option<RecoveryTarget>,
+/// Reads the rows of one prefix.
+struct Source {
+    prefix: Bytes,
 }
 
 impl Past {
-    pub async fn read(source: Source, snapshot: File, spool: Spool) -> Result<Self, Error> {
+    /// Reads the last good `state` from its `snapshot` and changes, and then the mistake, if it has an end.
+    pub async fn read(
+        state: &SelectedState,
+        snapshot: File,
+        prefix: Bytes,
+        until: Option<RecoveryTarget>,
+        spool: Spool,
+    ) -> Result<Self, Error> {
+        let snapshot = Reader::new(snapshot).map_err(restore::Error::Snapshot)?;
+        let changes = state.list_changes().await?.replay(Some(&snapshot))?;
+        let mistake = until.zip(state.segments.last().map(|last| last.chunk_store.clone()));
         let read = tokio::task::spawn_blocking(move || {
+            let source = Source { prefix };
             let mut past = Self { keys: BTreeMap::new(), spool, revision: 0, until_revision: None };
-            let mut base = past.read_snapshot(&source, snapshot)?;
-            for (index, Segment { chunk_store, after, target, .. }) in source.segments.iter().enumerate() {
-                let start = if index == 0 { base } else { ReplayBase::from_revision(*after) };
-                base = source.replay(chunk_store, &start, *target, |key, pair| past.set_good(key, pair))?;
+            let mut base = past.read_snapshot(&source, &snapshot)?;
+            if let Some(changes) = changes {
+                base = source.read(changes, |key, pair| past.set_good(key, pair))?;
             }
             past.revision = base.revision;
-            if let Some((until, last)) = source.until.zip(source.segments.last()) {
-                past.read_mistake(&source, &last.chunk_store, &base, until)?;
+            if let Some((until, chunk_store)) = mistake {
+                past.read_mistake(&source, &chunk_store, &base, until)?;
             }
             Ok(past)
         });
@@ -89,8 +96,7 @@ impl Past {
         self.keys.is_empty()
     }
 
-    fn read_snapshot(&mut self, source: &Source, file: File) -> Result<ReplayBase, Error> {
-        let snapshot = Reader::new(file).map_err(restore::Error::Snapshot)?;
+    fn read_snapshot(&mut self, source: &Source, snapshot: &Reader) -> Result<ReplayBase, Error> {
         if let Some(bucket) = snapshot.bucket(b"key").map_err(restore::Error::Snapshot)? {
             let mut rows = bucket.rows();
             while let Some(row) = rows.next().map_err(restore::Error::Snapshot)? {
@@ -99,7 +105,7 @@ impl Past {
                 }
             }
         }
-        Ok(ReplayBase::from_snapshot(&snapshot).map_err(restore::Error::Snapshot)?)
+        Ok(ReplayBase::from_snapshot(snapshot).map_err(restore::Error::Snapshot)?)
     }
 
     fn set_good(&mut self, key: Bytes, pair: Option<KeyValue>) -> Result<(), Error> {
@@ -153,18 +159,27 @@ impl Past {
 }
 
 impl Source {
-    /// Calls `each` for every write to the prefix, and returns the point reached. Blocks.
+    /// Like [`Self::read`], for the changes of one timeline from `base` to `target`.
     fn replay(
         &self,
         chunk_store: &ChunkStore,
         base: &ReplayBase,
         target: RecoveryTarget,
-        mut each: impl FnMut(Bytes, Option<KeyValue>) -> Result<(), Error>,
+        each: impl FnMut(Bytes, Option<KeyValue>) -> Result<(), Error>,
     ) -> Result<ReplayBase, Error> {
-        let mut replay = Handle::current().block_on(async {
+        let replay = Handle::current().block_on(async {
             restore::await_recorder(chunk_store, base.revision, target).await;
             Replay::open(chunk_store.clone(), base, target).await
         })?;
+        self.read(replay, each)
+    }
+
+    /// Calls `each` for every write to the prefix, and returns the point reached. Blocks.
+    fn read(
+        &self,
+        mut replay: Replay,
+        mut each: impl FnMut(Bytes, Option<KeyValue>) -> Result<(), Error>,
+    ) -> Result<ReplayBase, Error> {
         while let Some(change) = replay.next().map_err(restore::Error::Change)? {
             if let Change::Row { key, value } = change
                 && let Some((key, pair)) = self.decode(&key, value)?

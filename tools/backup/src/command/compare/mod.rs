@@ -14,7 +14,7 @@ use crate::changes::{ChunkStore, RecoveryTarget};
 use crate::codec::DecryptionKeys;
 use crate::layout;
 use crate::report::{Failure, Reason};
-use crate::restore::{self, BackupSelector, ReplayBase, SelectedState, StateSelector};
+use crate::restore::{self, BackupSelector, SelectedState, StateSelector};
 use crate::timeline::tree::{self, Timeline};
 use crate::timeline::{Overview, TimelineId};
 
@@ -52,6 +52,8 @@ impl Compare {
         let survivor =
             survivor.map(|one| if one.timeline.clone().is_some_and(is_stored) { one } else { one.before_recovery() });
         let reported = survivor.as_ref().and_then(|survivor| survivor.timeline.clone());
+        let all_live = tree::live_ends(&Vec::from_iter(&timelines));
+        let newest = all_live.first().copied();
         let (own, live) = match self.stopped.clone().or(reported.map(|id| TimelineId { branch: self.branch, ..id })) {
             Some(id) => {
                 let own = copies(&id, &timelines);
@@ -60,14 +62,12 @@ impl Compare {
             }
             None => {
                 warnings.push(TIMELINE_ASSUMED.to_owned());
-                let live = tree::live_ends(&Vec::from_iter(&timelines));
-                (Vec::from_iter(live.first().copied()), live)
+                (Vec::from_iter(newest), all_live)
             }
         };
         let store = Store { objects: &store, keys: &keys, overview };
         // The operator knows no parent, and a restored cluster may never write to the store that it came from.
         let is_foreign = |id: &TimelineId| timelines.iter().all(|timeline| timeline.id.cluster_id != id.cluster_id);
-        let newest = tree::live_ends(&Vec::from_iter(&timelines)).first().copied();
         let (best, why, end) = match newest.filter(|_| !self.stopped.as_ref().is_some_and(is_foreign)) {
             None => (Best::Member, "the store has nothing of this cluster".to_owned(), None),
             Some(newest) => {
@@ -144,16 +144,10 @@ fn target_revision(state: &SelectedState) -> i64 {
     }
 }
 
-/// Reads all changes after the backup, because only that finds a gap. Users discard members' data on this result.
+/// Users discard members' data on this result.
 async fn is_complete(state: Option<SelectedState>) -> Result<bool, Failure> {
     let Some(state) = state else { return Ok(false) };
-    let replay = async {
-        match state.list_changes().await?.replay(&ReplayBase::from_revision(state.backup.manifest.revision)) {
-            Some(replay) => Ok(replay.dry_run().await.map(drop)?),
-            None => Ok(()),
-        }
-    };
-    Ok(unless_refused(replay.await)?.is_some())
+    Ok(unless_refused(state.dry_run().await.map_err(Failure::from))?.is_some())
 }
 
 /// Keeps only the failures that say nothing about the store's contents.
@@ -201,4 +195,36 @@ fn decide(survivor: Option<&Survivor>, relation: Relation, end: &StoredEnd) -> (
         return (Best::Unclear, format!("{why}, but the member has been recovered since, and has taken new writes"));
     }
     (best, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_backup_report::comparison::Progress;
+
+    use super::*;
+
+    #[test]
+    fn member_wins_only_on_the_one_live_timeline() {
+        let time = jiff::Timestamp::UNIX_EPOCH;
+        let end = StoredEnd { timeline: "a".to_owned(), revision: 10, time, auth_revision: None };
+        let at = |revision, has_written_since| {
+            let progress = Progress { revision, ..Progress::default() };
+            Some(Survivor { progress, has_written_since, ..Survivor::default() })
+        };
+        for (relation, survivor, expected) in [
+            (Relation::Same, None, Best::Member),
+            (Relation::Same, at(10, true), Best::Member),
+            (Relation::Same, at(9, false), Best::Store),
+            (Relation::Same, at(9, true), Best::Unclear),
+            (Relation::Replaced, None, Best::Store),
+            (Relation::Replaced, at(99, false), Best::Store),
+            (Relation::Replaced, at(99, true), Best::Unclear),
+            (Relation::Forked, None, Best::Unclear),
+            (Relation::Forked, at(99, false), Best::Unclear),
+            (Relation::Unrelated, at(99, false), Best::Unclear),
+        ] {
+            let (best, why) = decide(survivor.as_ref(), relation, &end);
+            assert_eq!(best, expected, "{relation:?}: {why}");
+        }
+    }
 }
