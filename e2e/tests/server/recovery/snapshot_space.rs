@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use etcd_client::{CompactionOptions, DeleteOptions};
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::environment::volume::Volume;
 use quorate_e2e::wait::{self, Check};
@@ -11,6 +12,8 @@ use crate::history::start_on_small_disks;
 
 const KEYS: usize = 440;
 const FETCHING: &str = "deleting the outdated store";
+const DISK_FULL: &str = "no space left on the disk of this member";
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The leader stays the same, and still means to send a snapshot when the member has fetched one.
 #[tokio::test]
@@ -34,8 +37,7 @@ async fn member_whose_store_leaves_no_space_for_a_snapshot_restores_the_quorum()
     check_quorum_without_third_member(&mut cluster).await;
 }
 
-/// The sender's checkpoint keeps each file that a compaction replaces. The receiver has reported a full disk, so the
-/// cluster would refuse puts as soon as the sender did the same.
+/// The sender's checkpoint keeps each file that a compaction replaces.
 #[tokio::test]
 #[ignore = "needs root, time"]
 async fn frozen_receiver_of_a_snapshot_neither_fills_the_disk_of_the_sender_nor_fails_a_put() {
@@ -52,6 +54,42 @@ async fn frozen_receiver_of_a_snapshot_neither_fills_the_disk_of_the_sender_nor_
     let logs = [1, 2].map(|at| cluster.member(at).running().unwrap().log()).concat();
     assert!(!logs.contains("restarting the member") && logs.contains("gave up a snapshot"), "{logs}");
     check_quorum_without_third_member(&mut cluster).await;
+}
+
+/// The receiver has reported a full disk, so the cluster refuses puts as soon as the sender does the same. That is
+/// earlier than a sender would otherwise give up its checkpoint.
+#[tokio::test]
+#[ignore = "needs root, time"]
+async fn snapshot_for_a_member_with_a_full_disk_is_given_up_before_a_put_fails() {
+    const LOW_SPACE_BYTES: u64 = 110 << 20;
+    let (mut cluster, volumes) = leave_member_behind().await;
+    volumes[0].fill_except(LOW_SPACE_BYTES).unwrap();
+    cluster.launch(0).unwrap();
+    let receiver = cluster.member(0).running().unwrap();
+    receiver.wait_for_log(DISK_FULL).await.unwrap();
+    receiver.wait_for_log(FETCHING).await.unwrap();
+    let is_sending = |at: &usize| {
+        let files = volumes[*at].path().join("data/member").read_dir().unwrap();
+        files.flatten().any(|file| file.file_name().to_string_lossy().starts_with("outgoing-sent"))
+    };
+    let find_sender = async || Ok(Check::from_result([1, 2].into_iter().find(is_sending).ok_or("none")));
+    let sender = wait::until("a transfer", TIMEOUT, find_sender).await.unwrap();
+    cluster.member(0).running().unwrap().pause().unwrap();
+
+    // Afterwards, only the checkpoint has the store's former files.
+    let mut client = cluster.members()[sender].client().await.unwrap();
+    let deleted = client.delete("key", Some(DeleteOptions::new().with_prefix())).await.unwrap();
+    client.compact(deleted.header().unwrap().revision(), Some(CompactionOptions::new().with_physical())).await.unwrap();
+    client.defragment().await.unwrap();
+    let reports = |cluster: &mut Cluster| cluster.member(sender).running().unwrap().log().matches(DISK_FULL).count();
+    let earlier_reports = reports(&mut cluster);
+    volumes[sender].fill_except(LOW_SPACE_BYTES).unwrap();
+    let is_full = async || Ok(Check::from_result((reports(&mut cluster) > earlier_reports).then_some(()).ok_or("no")));
+    wait::until("the sender's full disk", TIMEOUT, is_full).await.unwrap();
+    for _ in 0..10 {
+        cluster.members()[3 - sender].client().await.unwrap().put("key", random_value(), None).await.unwrap();
+    }
+    cluster.member(sender).running().unwrap().wait_for_log("gave up a snapshot").await.unwrap();
 }
 
 fn random_value() -> Vec<u8> {
@@ -84,10 +122,10 @@ async fn check_quorum_without_third_member(cluster: &mut Cluster) {
     }
     let mut client = cluster.members()[1].client().await.unwrap();
     let delete = async || Ok(Check::from_result(client.delete("key 0", None).await));
-    wait::slowly_until("a quorum", Duration::from_secs(120), delete).await.unwrap();
+    wait::slowly_until("a quorum", TIMEOUT, delete).await.unwrap();
     // On a busy machine, hashing this much data can take longer than the client waits.
     let compare = async || Ok(Check::from_result(cluster.check_hashes_match().await));
-    wait::slowly_until("equal hashes", Duration::from_secs(120), compare).await.unwrap();
+    wait::slowly_until("equal hashes", TIMEOUT, compare).await.unwrap();
     let log = cluster.member(0).running().unwrap().log();
     assert!(log.matches(FETCHING).count() == 1 && !log.contains("this member was replaced"), "{log}");
 }
