@@ -168,7 +168,8 @@ async fn sync_pvc_metadata(client: &Client, world: &World, member: &Member) -> k
     // This cluster is still bootstrapping from PVCs that an earlier cluster left behind. Don't take ownership of them
     // yet: if the user deletes the EtcdCluster to retry, Kubernetes would delete the PVCs too.
     if from_pvcs::is_in_progress(world) {
-        return match comparison::revision_of_pvcs(world) {
+        // Without a quorum, a member may not have applied all that its PVC has.
+        return match world.etcd.view().and(comparison::revision_of_pvcs(world)) {
             Some(revision) if !volume.annotations().contains_key(label::FOUND_AT_REVISION) => {
                 let annotations = json!({label::FOUND_AT_REVISION: revision.to_string()});
                 patch_metadata(client, volume, json!({"annotations": annotations})).await

@@ -31,22 +31,25 @@ fn lineage(pvc: &PersistentVolumeClaim) -> Option<&str> {
     pvc.annotations().get(label::LINEAGE).map(String::as_str)
 }
 
-/// Returns the member on a retained PVC that has got furthest, once they have a quorum or no other one is starting.
+/// Returns the members on retained PVCs, once they have a quorum or no other one is starting.
+fn on_pvcs(world: &World) -> Option<&BTreeMap<u64, EndpointStatus>> {
+    match &world.etcd {
+        EtcdState::Available(view) => Some(&view.statuses),
+        EtcdState::Unavailable(failure) if from_pvcs::id_without_quorum(world).is_some() => Some(&failure.statuses),
+        EtcdState::Unavailable(_) | EtcdState::NoMembers => None,
+    }
+}
+
 fn newest_on_pvcs(world: &World) -> Option<&EndpointStatus> {
-    let statuses = match &world.etcd {
-        EtcdState::Available(view) => &view.statuses,
-        EtcdState::Unavailable(failure) if from_pvcs::id_without_quorum(world).is_some() => &failure.statuses,
-        EtcdState::Unavailable(_) | EtcdState::NoMembers => return None,
-    };
-    statuses.values().max_by_key(|status| (status.revision, status.auth_revision))
+    on_pvcs(world)?.values().max_by_key(|status| (status.revision, status.auth_revision))
 }
 
 /// Returns the revision that the retained PVCs had. Leases expire while their members wait, so the current revision would
 /// pass that of the store. A member forgets the earlier one when it restarts, so the PVCs get it as an annotation.
 pub fn revision_of_pvcs(world: &World) -> Option<i64> {
-    let view = lineage_of_pvcs(world).and(world.etcd.view())?;
+    let statuses = lineage_of_pvcs(world).and(on_pvcs(world))?;
     let current = newest_on_pvcs(world).map(|status| status.revision);
-    let reported = view.statuses.values().filter_map(|status| status.revision_before_expiry);
+    let reported = statuses.values().filter_map(|status| status.revision_before_expiry);
     let pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
     let annotated = pvcs.filter_map(|pvc| pvc.annotations().get(label::FOUND_AT_REVISION)?.parse().ok());
     annotated.chain(reported).chain(current).min()

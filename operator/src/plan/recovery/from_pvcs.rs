@@ -380,6 +380,12 @@ mod tests {
         assert_eq!(from_pvcs::cluster_id(&world), Some(sim.cluster_id));
         world.pvc_comparison = Some(super::comparison::tests::compared("member", own + 1));
         assert!(from_pvcs::cluster_id(&world).is_none());
+
+        // Expired leases hide no lag without a quorum either.
+        world.pvc_comparison = Some(super::comparison::tests::compared("member", own));
+        let annotations = world.members[0].pvc.as_mut().unwrap().annotations_mut();
+        annotations.insert(label::FOUND_AT_REVISION.to_owned(), (own - 1).to_string());
+        assert!(from_pvcs::cluster_id(&world).is_none());
     }
 
     #[test]
