@@ -12,4 +12,5 @@ pub(crate) mod policy;
 pub(crate) mod rollback;
 pub(crate) mod timelines;
 pub(crate) mod undo;
+mod undo_timelines;
 pub(crate) mod workload_identity;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use etcd_client::WatchOptions;
+use etcd_client::{CompactionOptions, WatchOptions};
 use jiff::Timestamp;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
@@ -16,7 +16,7 @@ use super::latest::{record, start_with};
 use super::undo::{contents, endpoints, write};
 use crate::process::memory_budget::wait_for_metric;
 
-async fn restore(fixture: &Fixture, flags: &str) -> (Cluster, String) {
+pub(super) async fn restore(fixture: &Fixture, flags: &str) -> (Cluster, String) {
     let (cluster, _) = start_with(fixture, &format!("restore {flags}")).await;
     let contents = contents(&mut cluster.client().await.unwrap()).await;
     (cluster, contents)
@@ -58,14 +58,14 @@ async fn wait_for_refusal(fixture: &Fixture, flags: &str, text: &str) {
 }
 
 /// Stops the only member, and returns a copy of its data directory.
-async fn copy_data_dir(cluster: &mut Cluster) -> PathBuf {
+pub(super) async fn copy_data_dir(cluster: &mut Cluster) -> PathBuf {
     let (dir, copy) = (cluster.members()[0].data_dir(), cluster.dir().join("copy"));
     cluster.member(0).terminate().await.unwrap();
     assert!(Command::new("cp").arg("--archive").args([&dir, &copy]).status().unwrap().success());
     copy
 }
 
-fn return_to(cluster: &mut Cluster, copy: &Path) {
+pub(super) fn return_to(cluster: &mut Cluster, copy: &Path) {
     if cluster.members()[0].is_started() {
         cluster.member(0).kill().unwrap();
     }
@@ -255,6 +255,24 @@ async fn forced_member_continues_a_backup_that_has_its_last_writes() {
         fixture.record(&format!("--endpoints={} --interval-ms=100", cluster.members()[0].client_url())).await;
     let last = write(&mut cluster.members()[0].client().await.unwrap(), "c=1").await;
     fixture.wait_for_verify(&format!("--at-revision={last}")).await;
+    assert_eq!(restore(&fixture, "").await.1, "b=1 c=1");
+}
+
+#[tokio::test]
+async fn forced_member_that_has_missed_a_compaction_continues_an_earlier_backup() {
+    let (fixture, mut cluster) = (Fixture::new(), Cluster::single(Flavour::Quorate).await.unwrap());
+    let take = format!("take {}", endpoints(&cluster));
+    fixture.succeeds(&take).await;
+    let last = record(&fixture, &cluster, "a=1 b=1 a").await;
+    let copy = copy_data_dir(&mut cluster).await;
+    cluster.launch_all().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    client.compact(last, Some(CompactionOptions::new().with_physical())).await.unwrap();
+    fixture.succeeds(&take).await;
+    return_to(&mut cluster, &copy);
+    cluster.member(0).flag("--force-new-cluster");
+    cluster.launch_all().await.unwrap();
+    record(&fixture, &cluster, "c=1").await;
     assert_eq!(restore(&fixture, "").await.1, "b=1 c=1");
 }
 

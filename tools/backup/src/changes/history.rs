@@ -50,6 +50,8 @@ pub struct RevisionSummary {
 }
 
 impl Query {
+    /// Adds the revisions of one timeline before those in `history`. Returns whether an earlier timeline may have more.
+    ///
     /// Searches from each backup, rollback or `origin` to the next, newest first, so that a recent mistake is found without
     /// reading the whole change log. `backups` must be in that order, and `recorded_to` is the last revision.
     pub async fn run(
@@ -58,19 +60,23 @@ impl Query {
         backups: &[&Manifest],
         origin: Option<&Origin>,
         recorded_to: i64,
-    ) -> Result<History, ChunkStoreError> {
-        let (mut names, mut history) = (Vec::new(), History::default());
+        history: &mut History,
+    ) -> Result<bool, ChunkStoreError> {
+        let mut names = Vec::new();
         // The heartbeats of an idle cluster have no rows.
         chunk_store.for_each(|name, _| names.extend((name.last > name.after).then_some(name))).await?;
         names.sort_unstable();
         let mut starts: Vec<_> = backups.iter().map(|one| (one.started, one.taken, one.revision)).collect();
+        // Once the timeline has a backup, retention may have deleted the changes before it.
+        let is_kept = |first: i64| backups.is_empty() || names.first().is_some_and(|name| name.after <= first);
+        let origin = origin.filter(|origin| is_kept(origin.first_revision));
         starts.extend(origin.map(|origin| (origin.time, origin.time, origin.first_revision)));
         for Rollback { time, revision, .. } in chunk_store.rollbacks().await? {
             let at = starts.iter().position(|(started, ..)| *started < time);
             // Without an earlier backup, retention may have deleted the chunks.
             at.into_iter().for_each(|at| starts.insert(at, (time, time, revision)));
         }
-        let mut last = recorded_to;
+        let (mut last, mut is_done) = (recorded_to, false);
         for (started, taken, revision) in starts {
             if revision < last && started <= self.until {
                 let chunk_store = &chunk_store.clone().at(started);
@@ -79,7 +85,8 @@ impl Query {
                 history.revisions = older;
             }
             last = last.min(revision);
-            if history.revisions.len() > self.limit || taken < self.since {
+            is_done = history.revisions.len() > self.limit || taken < self.since;
+            if is_done {
                 break;
             }
         }
@@ -87,7 +94,7 @@ impl Query {
         history.revisions.drain(..surplus);
         history.has_more = surplus > 0;
         history.gaps.sort_unstable();
-        Ok(history)
+        Ok(!is_done)
     }
 
     /// Returns the newest matches among the revisions `after + 1` to `last`: up to one more than the limit.

@@ -11,7 +11,7 @@ use crate::manifest::Manifest;
 use crate::pruning::retention;
 use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, TargetTime};
-use crate::timeline::{Overview, TimelineId};
+use crate::timeline::{Overview, TimelineId, tree};
 use crate::{catalogue, etcd, layout};
 
 /// Maximum number of gaps in the result, which must fit into [`crate::report::BYTES_MAX`].
@@ -81,20 +81,35 @@ impl Changes {
                 found.descendants.last().map_or_else(|| found.backup.timeline_id(), |(id, ..)| (*id).clone())
             }
         };
-        let backups = overview.backups.entries.iter().map(|entry| &entry.manifest);
-        let backups: Vec<_> = backups.filter(|backup| backup.timeline_id() == timeline).collect();
-        let chunk_store = ChunkStore::for_timeline(&timeline, store, keys);
-        let recorded_to = chunk_store.log().await?.map(|log| log.revision()).ok_or_else(|| Failure {
-            error: Reason::ChangesMissing,
-            message: "this store has no recorded changes of the cluster: `quorate-backup record` records them, and \
+        let chunk_store = |id| ChunkStore::for_timeline(id, store.clone(), keys.clone());
+        let backups_of = |id: &TimelineId| {
+            let all = overview.backups.entries.iter().map(|entry| &entry.manifest);
+            Vec::from_iter(all.filter(|backup| backup.timeline_id() == *id))
+        };
+        // Each timeline with its last revision. The later writes of an ancestor were abandoned.
+        let ancestors = tree::lineage(&timeline, &overview.origins).map(|(.., fork)| (&fork.timeline, fork.revision));
+        let recorded = chunk_store(&timeline).log().await?.map(|log| log.revision());
+        let own = recorded.or(overview.origins.get(&timeline).map(|origin| origin.first_revision));
+        let lineage = Vec::from_iter(own.map(|last| (&timeline, last)).into_iter().chain(ancestors));
+        let recorded_to = own
+            .filter(|_| lineage.iter().any(|(id, _)| overview.survey.logs.contains_key(id)))
+            .ok_or_else(|| Failure {
+                error: Reason::ChangesMissing,
+                message:
+                    "this store has no recorded changes of the cluster: `quorate-backup record` records them, and \
                       `quorate-backup undo` also works with a backup alone"
-                .to_owned(),
-        })?;
-        // Once the timeline has a backup, retention deletes the changes before it.
-        let origin = overview.origins.get(&timeline).filter(|_| backups.is_empty());
-        let history = query.run(&chunk_store, &backups, origin, recorded_to).await;
-        let History { revisions, has_more, gaps } = history.map_err(restore::Error::from)?;
-        let rollbacks = chunk_store.rollbacks().await?;
+                        .to_owned(),
+            })?;
+        let mut history = History::default();
+        for (id, last) in lineage {
+            let (chunk_store, backups) = (chunk_store(id), backups_of(id));
+            let goes_on = query.run(&chunk_store, &backups, overview.origins.get(id), last, &mut history).await;
+            if !goes_on.map_err(restore::Error::from)? {
+                break;
+            }
+        }
+        let History { revisions, has_more, gaps } = history;
+        let (backups, rollbacks) = (backups_of(&timeline), chunk_store(&timeline).rollbacks().await?);
 
         let listing = self.listing;
         listing.note(line(["TIME", "REVISION", "CREATED", "UPDATED", "DELETED", "KEYS"]));

@@ -15,8 +15,8 @@ use crate::manifest::Manifest;
 use crate::report::Failure;
 use crate::restore::access::Access;
 use crate::restore::{
-    BackupSelector, DataSource, Error, LOST_LEASE_TTL_S, LastVersions, NewMember, ReplayBase, RestoreOutcome,
-    SelectedState, StateSelector, snapshot,
+    BackupSelector, DataSource, Error, LOST_LEASE_TTL_S, LastVersions, ListedChanges, NewMember, ReplayBase,
+    RestoreOutcome, SelectedState, StateSelector, snapshot,
 };
 use crate::store::ClientError;
 use crate::timeline::{Overview, TimelineId};
@@ -121,7 +121,7 @@ impl Restore {
         keys: &DecryptionKeys,
     ) -> Result<Option<RestoreReport>, Error> {
         let Some(mut prepared) = self.member.prepare(source)? else { return Ok(None) };
-        let (manifest, changes) = (&state.backup.manifest, state.list_changes().await?);
+        let (manifest, changes) = (&state.backup.manifest, ListedChanges::list(&state.segments).await?);
         // With a compaction, the space for the changes is known only once they have been read.
         let compacts = self.bump_revision != Some(0);
         prepared.check_space(manifest.database_bytes, if compacts { 0 } else { changes.stored_bytes })?;

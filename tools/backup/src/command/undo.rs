@@ -16,9 +16,9 @@ use crate::changes::RecoveryTarget;
 use crate::codec::DecryptionKeys;
 use crate::report::{Failure, Reason};
 use crate::restore::{self, BackupSelector, SelectedBackup, SelectedState, StateSelector, TargetTime};
-use crate::timeline::Overview;
+use crate::timeline::{Origin, Overview, TimelineId, tree};
 use crate::transfer;
-use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Past, Plan, Rules, Spool};
+use crate::undo::{self, Action, Cluster, Counts, Difference, End, Error, Mistake, Past, Plan, Rules, Spool};
 
 /// Brings an earlier state of one prefix back into the running cluster
 #[derive(clap::Args)]
@@ -119,48 +119,67 @@ impl Undo {
             return Ok((None, Past::from_cluster(cluster, &self.prefix, at, self.until_revision, spool).await?));
         };
         let (store, keys) = (access.open()?, access.keys()?);
-        let state = self.choose(&store, &keys, cluster).await?;
+        let overview = match Overview::read(&store, &keys).await {
+            // A backup alone must work even if the credentials permit no listing of the changes.
+            Err(_) if self.choice.recovery_target().is_none() => Overview::default(),
+            overview => overview?,
+        };
+        let record = cluster.timeline_record().await;
+        let nonce = record.as_ref().map_or(0, |record| record.nonce);
+        let own = TimelineId { cluster_id: cluster.id, nonce, branch: None };
+        let state = self.choose(&store, &keys, &overview, &own).await?;
+        let (found, mut origins) = (state.timeline(), overview.origins);
+        record.iter().for_each(|record| Origin::add_unannounced(&mut origins, &own, record));
+        let descendants = tree::descent(&found, &own, &origins);
+        // Other timelines with the cluster's ID have other data.
+        let is_own = found.cluster_id == own.cluster_id && (record.is_none() || descendants.is_some());
+        if !is_own && !self.allow_other_cluster {
+            return Err(Error::OtherCluster { backup: found.to_string(), live: own.to_string() }.into());
+        }
+
         let file = tempfile::tempfile_in(&dir).map_err(Error::Spool)?;
         let snapshot =
             transfer::download(&*store, &state.backup.manifest, &keys, file).await.map_err(restore::Error::from)?;
         let until = self.until.map(|until| RecoveryTarget::UnixMs(until.time.as_millisecond()));
-        // A backup alone must work without a change log.
-        let until = self.choice.recovery_target().and(until.or(self.until_revision.map(RecoveryTarget::Revision)));
-        let past = Past::read(&state, snapshot, self.prefix.clone(), until, spool).await?;
+        let until = until.or(self.until_revision.map(RecoveryTarget::Revision));
+        // A backup alone has no segment.
+        let mistake = state
+            .segments
+            .last()
+            .zip(until)
+            .map(|(good, until)| Mistake::new(good.chunk_store.clone(), &descendants.unwrap_or_default(), until));
+        let past = Past::read(&state, snapshot, self.prefix.clone(), mistake, spool).await?;
         Ok((Some(state.backup), past))
     }
 
-    /// Prefers the running cluster's backups, because a store also has those from before a restore.
+    /// Prefers the backups of the running cluster, `own`, because a store also has those from before a restore.
     async fn choose(
         &self,
         store: &Arc<dyn ObjectStore>,
         keys: &DecryptionKeys,
-        cluster: &Cluster,
+        overview: &Overview,
+        own: &TimelineId,
     ) -> Result<SelectedState, Failure> {
-        let (mut preferred, own) = (self.choice.clone(), cluster.timelines().await);
-        preferred.cluster_id.get_or_insert_with(|| format!("{:x}", cluster.id));
-        let choose = async |backup| {
+        let mut preferred = self.choice.clone();
+        preferred.cluster_id.get_or_insert_with(|| format!("{:x}", own.cluster_id));
+        let choose = async |backup: BackupSelector| {
             let selector = StateSelector { backup, ..StateSelector::default() };
-            selector.choose(store, keys).await?.ok_or_else(|| selector.empty_error())
+            let state = match selector.backup.recovery_target() {
+                Some(_) => selector.choose_in(overview, store, keys).await?,
+                None => selector.choose(store, keys).await?,
+            };
+            state.ok_or_else(|| selector.empty_error())
         };
-        let state = match choose(preferred.clone()).await {
-            Err(Failure { error: Reason::BackupMissing, .. }) => choose(self.choice.clone()).await?,
+        match choose(preferred.clone()).await {
+            Err(Failure { error: Reason::BackupMissing, .. }) => choose(self.choice.clone()).await,
             Err(ambiguous @ Failure { error: Reason::BackupAmbiguous, .. }) if self.choice.cluster_id.is_none() => {
                 // A member doesn't know its branch, so it can't tell copies of its volumes apart.
-                let mut timelines = Overview::read(store, keys).await?.timelines;
-                timelines.retain(|timeline| own.first().is_some_and(|own| own.is_copy_of(&timeline.id)));
-                let [only] = &timelines[..] else { return Err(ambiguous) };
-                choose(BackupSelector { timeline: Some(only.id.clone()), ..preferred }).await.map_err(|_| ambiguous)?
+                let copies = Vec::from_iter(overview.timelines.iter().filter(|timeline| own.is_copy_of(&timeline.id)));
+                let [only] = copies[..] else { return Err(ambiguous) };
+                choose(BackupSelector { timeline: Some(only.id.clone()), ..preferred }).await.map_err(|_| ambiguous)
             }
-            result => result?,
-        };
-        let found = state.timeline();
-        let is_own = own.is_empty() && found.cluster_id == cluster.id || own.iter().any(|own| own.is_copy_of(&found));
-        if !is_own && !self.allow_other_cluster {
-            let live = own.first().map_or_else(|| format!("{:x}", cluster.id), ToString::to_string);
-            return Err(Error::OtherCluster { backup: found.to_string(), live }.into());
+            result => result,
         }
-        Ok(state)
     }
 
     /// Fails if the flags select nothing, so that a wrong prefix or time doesn't look like a success.

@@ -46,7 +46,10 @@ pub enum Error {
         .0.before.revision, .0.after.revision, .0.after.time().unwrap_or_default()
     )]
     Outage(Outage),
-    #[error("the member that was forced at revision {0} had other writes than were recorded: take a backup of it")]
+    #[error(
+        "the member that was forced at revision {0} had other writes than the store, or the backup has compacted them: \
+         take a backup of that member, or restore the state before it with --id"
+    )]
     Diverged(i64),
     #[error(transparent)]
     Connect(#[from] etcd::Error),

@@ -30,6 +30,6 @@ pub use error::Error;
 pub use last_versions::LastVersions;
 pub use provenance::DataSource;
 pub use replay::{LOST_LEASE_TTL_S, Replay, ReplayBase, await_recorder};
-pub use segments::Segment;
+pub use segments::{ListedChanges, Segment};
 pub use select::{BackupSelector, SelectedBackup, TargetTime, choose, find};
 pub use state::{SelectedState, StateSelector, check_is_store};

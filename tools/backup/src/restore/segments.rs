@@ -11,12 +11,14 @@ use super::{Error, Replay, ReplayBase, SelectedState, await_recorder};
 use crate::changes::{ChunkName, ChunkStore, Log, RecoveryPoint, RecoveryTarget};
 use crate::codec::DecryptionKeys;
 use crate::manifest::Manifest;
+use crate::timeline::tree::Descendant;
 use crate::timeline::{LastRows, TimelineId};
 
 const LATER_ACCESS_NOT_RECORDED: &str = "users, roles and passwords are those of an earlier timeline, because their \
     later changes are not recorded: repeat them, such as the deletion of a user";
 
 /// The changes of one timeline, up to the target or to the fork of the next timeline.
+#[derive(Clone)]
 pub struct Segment {
     pub chunk_store: ChunkStore,
     /// The revision of the backup, or the first revision of a later timeline.
@@ -37,7 +39,7 @@ pub struct ListedChanges<'a> {
 
 impl Segment {
     /// Returns a segment without changes.
-    pub(super) fn new(chunk_store: ChunkStore, after: i64) -> Self {
+    pub fn new(chunk_store: ChunkStore, after: i64) -> Self {
         Self {
             chunk_store,
             after,
@@ -50,6 +52,17 @@ impl Segment {
 
     pub(super) fn after_backup(backup: &Manifest, store: &Arc<dyn ObjectStore>, keys: &DecryptionKeys) -> Self {
         Self::new(ChunkStore::for_backup(backup, store.clone(), keys.clone()), backup.revision)
+    }
+
+    /// Moves on to the last of `descendants`, and returns the segments before it, each up to the next one's fork.
+    pub fn descend(&mut self, descendants: &[Descendant<'_>]) -> Vec<Self> {
+        let (store, keys) = (self.chunk_store.store.clone(), self.chunk_store.keys.clone());
+        let end_at_fork = |(id, origin, fork): &Descendant<'_>| {
+            let chunk_store = ChunkStore::for_timeline(id, store.clone(), keys.clone()).at(origin.time);
+            let parent = std::mem::replace(self, Self::new(chunk_store, origin.first_revision));
+            Self { target: RecoveryTarget::Revision(fork.revision), last_rows: fork.last_rows.clone(), ..parent }
+        };
+        descendants.iter().map(end_at_fork).collect()
     }
 
     pub async fn recording<'a>(&'a self, backup: &'a Manifest) -> Result<Recording<'a>, Error> {
@@ -67,22 +80,9 @@ impl SelectedState {
             .map_or_else(|| self.backup.manifest.timeline_id(), |last| last.chunk_store.timeline().clone())
     }
 
-    /// Lists the chunks. If the target is a very recent time, it first waits for the recorder.
-    pub async fn list_changes(&self) -> Result<ListedChanges<'_>, Error> {
-        let mut listed = ListedChanges { segments: Vec::new(), stored_bytes: 0 };
-        for segment @ Segment { chunk_store, after, target, .. } in &self.segments {
-            await_recorder(chunk_store, *after, *target).await;
-            let objects = chunk_store.objects(*after, *target).await?;
-            listed.stored_bytes +=
-                objects.iter().filter(|(name, _)| name.last > *after).map(|(_, bytes)| bytes).sum::<u64>();
-            listed.segments.push((segment, objects.into_iter().map(|(name, _)| name).collect()));
-        }
-        Ok(listed)
-    }
-
     /// Reads all changes after the backup, because only that finds a gap. Returns `None` if there is no segment.
     pub async fn dry_run(&self) -> Result<Option<RecoveryPoint>, Error> {
-        let Some(replay) = self.list_changes().await?.replay(None)? else { return Ok(None) };
+        let Some(replay) = ListedChanges::list(&self.segments).await?.replay(None)? else { return Ok(None) };
         replay.dry_run().await.map(Some)
     }
 
@@ -110,12 +110,33 @@ impl SelectedState {
     }
 }
 
-impl ListedChanges<'_> {
+impl<'a> ListedChanges<'a> {
+    /// If a target is a very recent time, this first waits for the recorder.
+    pub async fn list(segments: &'a [Segment]) -> Result<Self, Error> {
+        let mut listed = Self { segments: Vec::new(), stored_bytes: 0 };
+        for segment @ Segment { chunk_store, after, target, .. } in segments {
+            await_recorder(chunk_store, *after, *target).await;
+            let objects = chunk_store.objects(*after, *target).await?;
+            listed.stored_bytes +=
+                objects.iter().filter(|(name, _)| name.last > *after).map(|(_, bytes)| bytes).sum::<u64>();
+            listed.segments.push((segment, objects.into_iter().map(|(name, _)| name).collect()));
+        }
+        Ok(listed)
+    }
+
     /// Starts a replay on the backup's `snapshot`. Returns `None` if there is no segment.
     ///
     /// Without the snapshot, the replay can't check that the backup has the same history as the changes.
     pub fn replay(&self, snapshot: Option<&Reader>) -> Result<Option<Replay>, Error> {
-        let mut base = snapshot.map(ReplayBase::from_snapshot).transpose()?;
+        self.start(snapshot.map(ReplayBase::from_snapshot).transpose()?, snapshot)
+    }
+
+    /// Like [`Self::replay`], for segments that continue another replay.
+    pub fn replay_after(&self, base: ReplayBase) -> Result<Option<Replay>, Error> {
+        self.start(Some(base), None)
+    }
+
+    fn start(&self, mut base: Option<ReplayBase>, snapshot: Option<&Reader>) -> Result<Option<Replay>, Error> {
         let replays =
             Vec::from_iter(self.segments.iter().map(|(Segment { chunk_store, after, target, .. }, names)| {
                 let base = base.take().unwrap_or_else(|| ReplayBase::from_revision(*after));

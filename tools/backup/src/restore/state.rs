@@ -74,13 +74,8 @@ impl StateSelector {
             let Ancestry { backup, descendants } = select::find(overview, choice, self.follows_successors)?;
             (select::read(&**store, choice, &overview.backups, &backup.id).await?, descendants)
         };
-        let (mut segments, mut last) = (Vec::new(), Segment::after_backup(&backup.manifest, store, keys));
-        for (id, origin, fork) in descendants {
-            let chunk_store = ChunkStore::for_timeline(id, store.clone(), keys.clone()).at(origin.time);
-            let parent = std::mem::replace(&mut last, Segment::new(chunk_store, origin.first_revision));
-            let (target, last_rows) = (RecoveryTarget::Revision(fork.revision), fork.last_rows.clone());
-            segments.push(Segment { target, last_rows, ..parent });
-        }
+        let mut last = Segment::after_backup(&backup.manifest, store, keys);
+        let segments = last.descend(&descendants);
         if self.latest && choice.id.is_none() {
             check_is_newest(&overview.backups, &backup.manifest, &last, &overview.survey).await?;
             backup.warning = choice.cluster_id.as_ref().and_then(|_| later_timeline(overview, &last));

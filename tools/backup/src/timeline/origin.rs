@@ -106,6 +106,22 @@ impl Origin {
         }
     }
 
+    /// Adds the recoveries in the `record` of a running cluster that haven't reached the store yet.
+    pub fn add_unannounced(origins: &mut BTreeMap<TimelineId, Self>, id: &TimelineId, record: &Timeline) {
+        let (mut id, mut next) = (id.clone(), record.recovery.as_ref());
+        while let Some(recovery) = next.filter(|recovery| recovery.cluster_id == id.cluster_id)
+            && let Some(fork) = recovery.parent.clone().map(|parent| Fork::new(parent, &id))
+            && !origins.keys().any(|stored| stored.is_copy_of(&id))
+        {
+            let (child, first_revision) = (std::mem::replace(&mut id, fork.timeline.clone()), recovery.first_revision);
+            origins.insert(
+                child,
+                Self { parent: Some(fork), first_revision, time: Timestamp::now(), seen: BTreeMap::new() },
+            );
+            next = recovery.of_parent.as_deref();
+        }
+    }
+
     /// Without a bump, the cluster still has its parent's last writes. If the store lacks them, this timeline begins
     /// before them, so that its recorder stores them.
     fn fork_at_stored_revision(&mut self) {

@@ -12,6 +12,7 @@ use crate::changes::{ChunkStore, Survey};
 use crate::codec::DecryptionKeys;
 use crate::report::Failure;
 
+#[derive(Default)]
 pub struct Overview {
     pub backups: Listing,
     pub survey: Survey,

@@ -122,35 +122,64 @@ pub fn live_relatives<'a>(
     live_ends(&with_successors(related, &Vec::from_iter(all)))
 }
 
+/// A timeline that a recovery began, with its origin and its fork.
+pub type Descendant<'a> = (&'a TimelineId, &'a Origin, &'a Fork);
+
+/// Returns `id` and its ancestors, newest first, as far as their origins name a parent.
+pub fn lineage<'a>(id: &TimelineId, origins: &'a BTreeMap<TimelineId, Origin>) -> impl Iterator<Item = Descendant<'a>> {
+    let find = |id: &TimelineId| {
+        let (id, origin) = origins.get_key_value(id)?;
+        Some((id, origin, origin.parent.as_ref()?))
+    };
+    // The limit ends a cycle, which only an edited store can have.
+    std::iter::successors(find(id), move |(.., fork)| find(&fork.timeline)).take(origins.len())
+}
+
+/// Returns the timelines that lead from `ancestor` to `id`, oldest first. A member doesn't know its branch, so any copy
+/// of these two counts.
+pub fn descent<'a>(
+    ancestor: &TimelineId,
+    id: &TimelineId,
+    origins: &'a BTreeMap<TimelineId, Origin>,
+) -> Option<Vec<Descendant<'a>>> {
+    if id.is_copy_of(ancestor) {
+        return Some(Vec::new());
+    }
+    let mut found = Vec::from_iter(lineage(origins.keys().find(|stored| stored.is_copy_of(id))?, origins));
+    found.truncate(found.iter().position(|(.., fork)| fork.timeline.is_copy_of(ancestor))? + 1);
+    found.reverse();
+    Some(found)
+}
+
 /// The backup of an ancestor from which a timeline can be restored.
 #[derive(Debug, PartialEq)]
 pub struct Ancestry<'a> {
     pub backup: &'a Manifest,
-    /// The timelines after that of the backup, oldest first, each with its origin and its fork.
-    pub descendants: Vec<(&'a TimelineId, &'a Origin, &'a Fork)>,
+    /// The timelines after that of the backup, oldest first.
+    pub descendants: Vec<Descendant<'a>>,
 }
 
 /// Finds the nearest ancestor of `id` that has a backup from before its fork. `backups` must be sorted, newest first.
 pub fn ancestry<'a>(
-    mut id: &'a TimelineId,
+    id: &TimelineId,
     origins: &'a BTreeMap<TimelineId, Origin>,
     backups: &[&'a Manifest],
 ) -> Option<Ancestry<'a>> {
     let mut descendants = Vec::new();
-    // The limit ends a cycle, which only an edited store can have.
-    while descendants.len() < origins.len() {
-        let origin = origins.get(id)?;
-        let fork = origin.parent.as_ref()?;
-        descendants.insert(0, (id, origin, fork));
+    for descendant @ (.., fork) in lineage(id, origins) {
+        descendants.insert(0, descendant);
         let is_before = |backup: &&Manifest| backup.timeline_id() == fork.timeline && backup.revision <= fork.revision;
         let usable = || backups.iter().copied().filter(is_before);
         // If etcd has reused revisions, only the backup of the restore is sure to have the right ones.
         let restored = usable().find(|backup| Some(&backup.id) == fork.backup.as_ref());
+        // A compaction that a forced member has missed can remove the rows that show whether it had the same writes.
+        let lacks_rows =
+            |backup: &Manifest| fork.last_rows.as_ref().is_some_and(|rows| backup.compact_revision > rows.after);
         // The times of the others may come from a wrong clock.
-        if let Some(backup) = restored.or_else(|| usable().min_by_key(|backup| std::cmp::Reverse(backup.revision))) {
+        let best = || usable().min_by_key(|backup| (lacks_rows(backup), std::cmp::Reverse(backup.revision)));
+        if let Some(backup) = restored.or_else(best) {
             return Some(Ancestry { backup, descendants });
         }
-        id = &fork.timeline;
     }
     None
 }

@@ -8,6 +8,7 @@ use quorate_format::etcd_error::EtcdError;
 use quorate_format::{prefix_end, short_error_chain};
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeRequest, StatusRequest, TxnRequest};
 use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::timeline::Timeline;
 use quorate_rpc::{Call, Connection};
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -16,7 +17,6 @@ use super::Error;
 use crate::etcd::{self, ClusterAccess, Session};
 use crate::pages::Pages;
 use crate::report::Reason;
-use crate::timeline::TimelineId;
 
 /// etcd's own request timeout is 7 s.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,21 +49,12 @@ impl Cluster {
         Err(last_error)
     }
 
-    /// Returns the cluster's timeline, and then those that its forced recovery continues. Other timelines with its ID
-    /// have other data. Returns nothing if it doesn't know them all: it remembers only two recoveries.
-    pub async fn timelines(&self) -> Vec<TimelineId> {
+    /// Returns what the cluster knows about its timeline. etcd knows nothing, and neither does a cluster that began on
+    /// release 0.2.0 and has had no recovery.
+    pub async fn timeline_record(&self) -> Option<Timeline> {
         let connection = self.session.connection();
         let status = tokio::time::timeout(RPC_TIMEOUT, connection.call_with_headers(StatusRequest {})).await;
-        let Some(record) =
-            status.ok().and_then(Result::ok).and_then(|status| quorate_rpc::timeline::from_status(&status))
-        else {
-            return Vec::new();
-        };
-        let recoveries = std::iter::successors(record.recovery.as_ref(), |recovery| recovery.of_parent.as_deref());
-        let parents = recoveries.map_while(|recovery| recovery.parent.as_ref().filter(|one| one.cluster_id == self.id));
-        let nonces = Vec::from_iter(std::iter::once(record.nonce).chain(parents.map(|parent| parent.nonce)));
-        let id = |nonce: &u64| TimelineId { cluster_id: self.id, nonce: *nonce, branch: None };
-        if nonces.len() > 2 { Vec::new() } else { nonces.iter().map(id).collect() }
+        status.ok().and_then(Result::ok).and_then(|status| quorate_rpc::timeline::from_status(&status))
     }
 
     /// Calls `each` for every key of the prefix, and returns the revision of the first page. If `at` is 0, each page

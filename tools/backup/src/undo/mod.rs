@@ -8,6 +8,7 @@
 
 mod cluster;
 mod error;
+mod mistake;
 mod past;
 mod plan;
 mod spool;
@@ -15,6 +16,7 @@ mod write;
 
 pub use cluster::Cluster;
 pub use error::Error;
+pub use mistake::Mistake;
 pub use past::Past;
 pub use plan::{Counts, Difference, Plan};
 pub use quorate_undo::{Action, End, Rules};

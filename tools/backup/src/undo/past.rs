@@ -12,9 +12,8 @@ use quorate_restore::database::{Change, Changes};
 use quorate_undo::{After, Version};
 use tokio::runtime::Handle;
 
-use super::{Cluster, Error, Spool};
-use crate::changes::{ChunkStore, RecoveryTarget};
-use crate::restore::{self, Replay, ReplayBase, SelectedState};
+use super::{Cluster, Error, Mistake, Spool};
+use crate::restore::{self, ListedChanges, Replay, ReplayBase, Segment, SelectedState};
 
 /// The keys that an undo may write.
 pub struct Past {
@@ -41,27 +40,24 @@ struct Source {
 }
 
 impl Past {
-    /// Reads the last good `state` from its `snapshot` and changes, and then the mistake, if it has an end.
+    /// Reads the last good `state` from its `snapshot` and changes, and then the `mistake`, if it has an end.
     pub async fn read(
         state: &SelectedState,
         snapshot: File,
         prefix: Bytes,
-        until: Option<RecoveryTarget>,
+        mistake: Option<Mistake>,
         spool: Spool,
     ) -> Result<Self, Error> {
         let snapshot = Reader::new(snapshot).map_err(restore::Error::Snapshot)?;
-        let changes = state.list_changes().await?.replay(Some(&snapshot))?;
-        let mistake = until.zip(state.segments.last().map(|last| last.chunk_store.clone()));
+        let changes = ListedChanges::list(&state.segments).await?.replay(Some(&snapshot))?;
         let read = tokio::task::spawn_blocking(move || {
             let source = Source { prefix };
             let mut past = Self { keys: BTreeMap::new(), spool, revision: 0, until_revision: None };
-            let mut base = past.read_snapshot(&source, &snapshot)?;
-            if let Some(changes) = changes {
-                base = source.read(changes, |key, pair| past.set_good(key, pair))?;
-            }
+            let base = past.read_snapshot(&source, &snapshot)?;
+            let base = source.read(changes, |key, pair| past.set_good(key, pair))?.unwrap_or(base);
             past.revision = base.revision;
-            if let Some((until, chunk_store)) = mistake {
-                past.read_mistake(&source, &chunk_store, &base, until)?;
+            if let Some(mistake) = mistake {
+                past.read_mistake(&source, mistake, base)?;
             }
             Ok(past)
         });
@@ -128,14 +124,9 @@ impl Past {
         });
     }
 
-    fn read_mistake(
-        &mut self,
-        source: &Source,
-        chunk_store: &ChunkStore,
-        base: &ReplayBase,
-        until: RecoveryTarget,
-    ) -> Result<(), Error> {
-        let end = source.replay(chunk_store, base, until, |key, pair| {
+    fn read_mistake(&mut self, source: &Source, mistake: Mistake, base: ReplayBase) -> Result<(), Error> {
+        let (during, later) = Handle::current().block_on(mistake.split(base.revision)).map_err(Error::NotRecorded)?;
+        let mut end = source.replay(&during, base, |key, pair| {
             self.keys.entry(key).or_default().after =
                 pair.map_or(After::Deleted, |pair| After::Put(Version::of(&pair)));
             Ok(())
@@ -144,42 +135,46 @@ impl Past {
         if !self.keys.values().any(|key| key.after == After::Deleted) {
             return Ok(());
         }
-        // The cluster can't tell whether a missing key was recreated and deleted again. Only the change log can.
-        let rest = source.replay(chunk_store, &end, RecoveryTarget::Revision(i64::MAX), |key, _| {
-            if let Some(key) = self.keys.get_mut(&key).filter(|key| key.after == After::Deleted) {
-                key.after = After::Recreated;
+        // The cluster can't tell whether a missing key was recreated and deleted again. Only the change log can. A gap in
+        // one timeline doesn't hide the writes of the next.
+        for (index, segment) in later.into_iter().enumerate() {
+            if index > 0 {
+                end = ReplayBase::from_revision(segment.after);
             }
-            Ok(())
-        });
-        match rest {
-            Ok(_) | Err(Error::NotRecorded(_)) => Ok(()),
-            Err(error) => Err(error),
+            let segment = Segment { after: end.revision, last_rows: None, ..segment };
+            let rest = source.replay(&[segment], end.clone(), |key, _| {
+                if let Some(key) = self.keys.get_mut(&key).filter(|key| key.after == After::Deleted) {
+                    key.after = After::Recreated;
+                }
+                Ok(())
+            });
+            if !matches!(rest, Err(Error::NotRecorded(_))) {
+                rest?;
+            }
         }
+        Ok(())
     }
 }
 
 impl Source {
-    /// Like [`Self::read`], for the changes of one timeline from `base` to `target`.
+    /// Like [`Self::read`], for `segments` that continue `base`.
     fn replay(
         &self,
-        chunk_store: &ChunkStore,
-        base: &ReplayBase,
-        target: RecoveryTarget,
+        segments: &[Segment],
+        base: ReplayBase,
         each: impl FnMut(Bytes, Option<KeyValue>) -> Result<(), Error>,
     ) -> Result<ReplayBase, Error> {
-        let replay = Handle::current().block_on(async {
-            restore::await_recorder(chunk_store, base.revision, target).await;
-            Replay::open(chunk_store.clone(), base, target).await
-        })?;
-        self.read(replay, each)
+        let replay = Handle::current().block_on(ListedChanges::list(segments))?.replay_after(base.clone())?;
+        Ok(self.read(replay, each)?.unwrap_or(base))
     }
 
     /// Calls `each` for every write to the prefix, and returns the point reached. Blocks.
     fn read(
         &self,
-        mut replay: Replay,
+        replay: Option<Replay>,
         mut each: impl FnMut(Bytes, Option<KeyValue>) -> Result<(), Error>,
-    ) -> Result<ReplayBase, Error> {
+    ) -> Result<Option<ReplayBase>, Error> {
+        let Some(mut replay) = replay else { return Ok(None) };
         while let Some(change) = replay.next().map_err(restore::Error::Change)? {
             if let Change::Row { key, value } = change
                 && let Some((key, pair)) = self.decode(&key, value)?
@@ -189,7 +184,7 @@ impl Source {
         }
         let reached = replay.next_base();
         replay.finish().map_err(Error::NotRecorded)?;
-        Ok(reached)
+        Ok(Some(reached))
     }
 
     /// Decodes an MVCC row if its key has the prefix. A tombstone has no pair.
