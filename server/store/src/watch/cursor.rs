@@ -1,6 +1,6 @@
 //! One client's watch stream: its watchers and their progress.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,7 +24,8 @@ pub struct Cursor {
     pub(super) history: Arc<dyn History>,
     slot: u32,
     inbox: Arc<Inbox>,
-    pub(super) watchers: HashMap<i64, Watcher>,
+    /// Each event needs two lookups. Clients choose the IDs, so a hash map would need a slow hash function.
+    pub(super) watchers: BTreeMap<i64, Watcher>,
     /// Shared only while another thread matches a large frame.
     pub(super) matcher: Arc<Matcher<i64>>,
     next_id: i64,
@@ -78,7 +79,7 @@ impl Cursor {
             history,
             slot,
             inbox,
-            watchers: HashMap::new(),
+            watchers: BTreeMap::new(),
             matcher: Arc::default(),
             next_id: 0,
             position: revision,

@@ -281,3 +281,17 @@ fn large_range_returns_all_keys_in_both_orders() {
         assert!(found.iter().rev().eq(&names));
     });
 }
+
+#[test]
+fn past_range_needs_a_blocking_thread_only_if_many_of_its_keys_have_changed() {
+    on_each_backend(|mut subject| {
+        let past = pb::RangeRequest { revision: subject.put("a", "1"), ..range("a", "z") };
+        subject.put("a", "2");
+        subject.put("b", "1");
+        assert_eq!(subject.store.try_range(&past), Some(subject.store.range(&past).unwrap()));
+        for number in 0..2000 {
+            subject.put(&format!("b{number}"), "1");
+        }
+        assert_eq!(subject.store.try_range(&past), None);
+    });
+}

@@ -31,6 +31,8 @@ use crate::status;
 
 /// How long a serializable read waits for its revision. It must also get a response without a quorum.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Reading this many keys takes about as long as a trip to another thread.
+const FEW_KEYS: usize = 100;
 
 pub struct Service {
     member: Member,
@@ -98,7 +100,8 @@ impl Service {
         credentials: &Credentials,
         request: &pb::RangeRequest,
     ) -> Result<Reply<pb::RangeResponse>, Status> {
-        if check::is_short(request)
+        let keys = || self.member.store().try_count(&request.key, &request.range_end);
+        if (check::is_short(request) || keys().is_some_and(|keys| keys <= FEW_KEYS))
             && let Some(reply) = large::try_range(&self.member, credentials.remote.account.as_ref(), request)
         {
             return Ok(reply);

@@ -40,7 +40,7 @@ pub(super) struct Session {
     authorized_version: u64,
     cursor: Cursor,
     /// By watch ID.
-    counted: HashMap<i64, Admitted>,
+    counted: BTreeMap<i64, Admitted>,
     /// `None` once the client has half-closed the stream. Its watchers stay active.
     requests: Option<Streaming<pb::WatchRequest>>,
     /// Responses waiting to be sent. To bound memory, the next batch of events is read only when this queue is empty.
@@ -69,7 +69,7 @@ impl Session {
             shared,
             caller,
             cursor,
-            counted: HashMap::new(),
+            counted: BTreeMap::new(),
             requests: Some(requests),
             responses: VecDeque::new(),
             progress: Progress::default(),

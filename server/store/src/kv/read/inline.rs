@@ -5,7 +5,7 @@ use quorate_proto::served::etcdserverpb as pb;
 
 use super::{ReadSource, Selection, range_response};
 use crate::error::{Error, RequestError};
-use crate::kv::index::Index;
+use crate::kv::index::{Index, KeyRange};
 use crate::kv::revision::Revision;
 use crate::kv::row::RowKey;
 use crate::shared::Shared;
@@ -20,9 +20,10 @@ const TOO_SLOW: RequestError = RequestError::NotSupported("a slow read on a runt
 /// Returns `None` for an error too. The blocking read that follows reports it.
 pub(crate) fn try_range(shared: &Shared, request: &pb::RangeRequest) -> Option<pb::RangeResponse> {
     let state = shared.try_read()?;
-    // Counting keys at an old revision takes time in proportion to the changes since then.
-    if !request.range_end.is_empty() && (1..state.revision).contains(&request.revision) {
-        return None;
+    // Finding keys at an old revision takes time in proportion to those that have changed since then.
+    if (1..state.revision).contains(&request.revision) {
+        let range = KeyRange::new(&request.key, &request.range_end);
+        state.index.visits_at_most(&range, request.revision + 1, MAX_INLINE_KEYS).then_some(())?;
     }
     range_response(&InlineRead(&state), request).ok()
 }
