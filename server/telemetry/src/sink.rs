@@ -1,10 +1,10 @@
 //! Log outputs (sinks) and log rotation. A line that can't be written is dropped, because logging must never stall the
 //! server.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -90,6 +90,7 @@ fn write_with_timeout(output: &mut (impl Write + AsFd), stalled: &AtomicBool, te
 }
 
 const FILE_MODE: u32 = 0o600;
+const DIR_MODE: u32 = 0o700;
 
 /// Log file with size-based rotation.
 pub(crate) struct RotatedFile {
@@ -102,6 +103,10 @@ pub(crate) struct RotatedFile {
 impl RotatedFile {
     /// A new file is private, because log lines name keys and users.
     fn open(path: &Path, rotation: Option<LogRotation>) -> io::Result<Self> {
+        // etcd creates the directory only for a rotated log.
+        if let Some(dir) = rotation.and(path.parent()) {
+            DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
+        }
         let file = OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path: path.to_owned(), file, bytes, rotation })
@@ -179,6 +184,21 @@ mod tests {
         assert!(started.elapsed() < Duration::from_secs(25), "each line has waited");
         reader.read_exact(&mut vec![0; written]).unwrap();
         write_with_timeout(&mut writer, &stalled, &line).unwrap();
+    }
+
+    #[test]
+    fn rotated_log_gets_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("logs/etcd/etcd.log");
+        let rotation = LogRotation {
+            max_size_bytes: 10,
+            max_age: None,
+            max_backups: None,
+            in_local_time: false,
+            compresses: false,
+        };
+        RotatedFile::open(&path, Some(rotation)).unwrap().write(b"line").unwrap();
+        assert_eq!(std::fs::read(path).unwrap(), b"line");
     }
 
     #[test]
