@@ -91,7 +91,7 @@ const MAX_ERROR_RESETS: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot listen on {url}: another process uses the port")]
+    #[error("cannot listen on {url}: the address is in use, by another process or by another URL of this one")]
     InUse { url: String, source: io::Error },
     #[error("cannot listen on {url}")]
     Bind { url: String, source: io::Error },
