@@ -55,3 +55,18 @@ async fn make_mirror_copies_same_keys_as_upstream() {
     let keys: Vec<&str> = ours.iter().map(|(key, ..)| key.as_str()).collect();
     assert_eq!(keys, ["z/3", "z/a/2", "z/last"]);
 }
+
+#[tokio::test]
+async fn resumed_make_mirror_keeps_the_prefix() {
+    let (source, target) =
+        tokio::try_join!(Cluster::single(Flavour::Quorate), Cluster::single(Flavour::Quorate)).unwrap();
+    let (mut from, mut to) = (source.client().await.unwrap(), target.client().await.unwrap());
+    from.put("shop/earlier", "x", None).await.unwrap();
+    let revision = from.put("shop/price", "x", None).await.unwrap().header().unwrap().revision();
+    let mut command = Command::new(Flavour::Quorate.etcdctl().unwrap());
+    command.arg(format!("--endpoints={}", source.endpoints().join(",")));
+    command.args(["make-mirror", "--prefix=shop/", &format!("--rev={revision}")]).arg(&target.endpoints()[0]);
+    let _mirror = Process::start("make-mirror", command, &source.dir().join("mirror.log")).unwrap();
+    wait_for(&mut to, "shop/price").await;
+    assert_eq!(contents(&mut to).await.len(), 1);
+}

@@ -80,7 +80,6 @@ const CLUSTER: &[Step] = &[
 /// Invalid command lines, rejected either by the argument parser or by the command itself.
 const USAGE: &[Step] = &steps([
     "put",
-    "put a b c",
     "put a b --lease=x",
     "put a b --ignore-value",
     "get",

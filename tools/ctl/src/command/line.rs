@@ -7,48 +7,32 @@ use quorate_client::failure::{ExitKind, Failure};
 use quorate_client::go;
 
 /// Splits a line into words. Words can be in single quotes, without escapes, or in double quotes, with Go's escapes.
-/// Like etcd's etcdctl, ignores a quote that is never closed.
+/// Only ASCII whitespace separates them, because other spaces occur within numbers and names.
 pub(super) fn split_words(line: &str) -> Result<Vec<OsString>, Failure> {
+    let refused = || Failure::new(ExitKind::InvalidInput, format!("invalid quoted string in: {line}"));
     let mut words = Vec::new();
-    let mut rest = line.trim_start();
+    let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.chars().next() {
         let after = match first {
-            '\'' | '"' if !is_closed(rest) => &rest[1..],
             '\'' => {
-                let (word, after) = rest[1..].split_once('\'').unwrap_or_default();
+                let (word, after) = rest[1..].split_once('\'').ok_or_else(refused)?;
                 words.push(OsString::from(word));
                 after
             }
             '"' => {
-                let refused = |_| Failure::new(ExitKind::InvalidInput, format!("invalid quoted string in: {line}"));
-                let (word, after) = go::unquote_prefix(rest).map_err(refused)?;
+                let (word, after) = go::unquote_prefix(rest).map_err(|_| refused())?;
                 words.push(OsString::from_vec(word));
                 after
             }
             _ => {
-                let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
+                let end = rest.find(|next: char| next.is_ascii_whitespace()).unwrap_or(rest.len());
                 words.push(OsString::from(&rest[..end]));
                 &rest[end..]
             }
         };
-        rest = after.trim_start();
+        rest = after.trim_ascii_start();
     }
     Ok(words)
-}
-
-/// Returns whether the quote at the beginning is closed. In double quotes, a backslash escapes the next character.
-fn is_closed(quoted: &str) -> bool {
-    let mut rest = quoted.bytes();
-    let quote = rest.next();
-    while let Some(byte) = rest.next() {
-        if Some(byte) == quote {
-            return true;
-        }
-        if byte == b'\\' && quote == Some(b'"') {
-            rest.next();
-        }
-    }
-    false
 }
 
 #[cfg(test)]
@@ -63,9 +47,15 @@ mod tests {
     }
 
     #[test]
-    fn unclosed_quote_is_ignored() {
-        assert_eq!(split_words("put \"a b").unwrap(), ["put", "a", "b"]);
-        assert_eq!(split_words(r#"put 'a "b\""#).unwrap(), ["put", "a", "b\\\""]);
-        assert!(split_words(r#"put "\q""#).is_err());
+    fn unicode_spaces_are_part_of_a_word() {
+        let words = ["\u{a0}k", "1\u{202f}000", "山田\u{3000}花子"];
+        assert_eq!(split_words(&words.join(" \t")).unwrap(), words);
+    }
+
+    #[test]
+    fn malformed_quotes_are_refused() {
+        for line in [r#"put "a b"#, "put 'a b", r#"put a "b\""#, r#"put "\q""#] {
+            assert!(split_words(line).is_err(), "{line}");
+        }
     }
 }

@@ -39,6 +39,7 @@ impl Snapshot {
         let [path] = args.as_slice() else {
             return Err(Failure::bad_args("snapshot save expects one argument <filename>"));
         };
+        check_destination(path)?;
         let session = setup.session().await?;
         let interrupted = |text: String| Failure::new(ExitKind::Interrupted, text);
         let endpoints = session.globals.endpoint_list();
@@ -56,6 +57,18 @@ impl Snapshot {
         write_line(&format!("Snapshot saved at {path}"))?;
         if version.is_empty() { Ok(()) } else { write_line(&format!("Server version {version}")) }
     }
+}
+
+/// The final rename would replace a pipe, a device or a link, and leave the snapshot where nobody expects it.
+fn check_destination(path: &str) -> Result<(), Failure> {
+    let is_special = fs::symlink_metadata(path).is_ok_and(|existing| !existing.is_file() && !existing.is_dir());
+    if is_special || path == "-" {
+        return Err(Failure::bad_args(format!(
+            "snapshot save writes only regular files, but {path} is a pipe, a device or a link; \
+             `quorate-backup take` can encrypt and upload a snapshot"
+        )));
+    }
+    Ok(())
 }
 
 /// Downloads the snapshot to a file next to `path`. Renames it to `path` when it is complete and synced.
@@ -228,6 +241,18 @@ mod tests {
             let (received, computed) = hasher.finish();
             assert_eq!(received, computed, "{piece}");
         }
+    }
+
+    #[test]
+    fn only_regular_files_are_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let [file, link, pipe, new] =
+            ["file", "link", "pipe", "new"].map(|name| format!("{}/{name}", dir.path().display()));
+        fs::write(&file, "").unwrap();
+        std::os::unix::fs::symlink(&file, &link).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR).unwrap();
+        let accepted = [&file, &new, &link, &pipe, "/dev/null", "-"].map(|path| check_destination(path).is_ok());
+        assert_eq!(accepted, [true, true, false, false, false, false]);
     }
 
     #[test]

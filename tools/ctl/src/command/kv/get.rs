@@ -86,7 +86,7 @@ impl Get {
 
     /// Builds the request from the flags and arguments.
     pub(crate) fn request(&self) -> Result<RangeRequest, Failure> {
-        let Some(key) = self.args.first() else {
+        let ([key] | [key, _]) = &self.args[..] else {
             return Err(Failure::bad_args(
                 "get command needs one argument as key and an optional argument as range_end",
             ));

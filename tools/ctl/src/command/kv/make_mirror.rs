@@ -127,16 +127,13 @@ impl MakeMirror {
     /// Copies keys until an error occurs.
     async fn mirror(&self, mut source: Client, client: Client, written: Arc<AtomicU64>) -> Result<(), Failure> {
         let operations_max = usize::try_from(self.max_txn_ops).unwrap_or(usize::MAX);
-        let rewrite = PrefixRewrite { prefix: self.prefix.clone(), destination: self.dest_prefix.clone() };
+        let keeps_prefix = !self.no_dest_prefix && self.dest_prefix.is_empty();
+        let dest_prefix = if keeps_prefix { &self.prefix } else { &self.dest_prefix };
+        let rewrite = PrefixRewrite { prefix: self.prefix.clone(), destination: dest_prefix.clone() };
         let mut destination = Destination { client, rewrite, written, operations_max };
         let KeyRange { key, range_end } = KeyRange::with_prefix(self.prefix.clone().into());
         let mut revision = (self.rev - 1).max(0);
         if revision == 0 {
-            // The destination's prefix defaults to the source's only without `--rev`. With `--rev`, the user continues
-            // an earlier mirror, and must give the prefix.
-            if !self.no_dest_prefix && self.dest_prefix.is_empty() {
-                destination.rewrite.destination.clone_from(&self.prefix);
-            }
             revision = destination.copy(&mut source, key.clone(), range_end.clone()).await?;
         }
         let mut stream = WatchStream::with_failover(source);

@@ -47,6 +47,9 @@ impl Put {
     pub(crate) fn request(&self, read_value: impl FnOnce() -> Option<Vec<u8>>) -> Result<PutRequest, Failure> {
         let incomplete = || Failure::bad_args("put command needs 1 argument and input from stdin or 2 arguments");
         let key = self.args.first().ok_or_else(incomplete)?;
+        if self.args.len() > 2 {
+            return Err(Failure::bad_args("put command takes only a key and a value: quote a value that has spaces"));
+        }
         let value = match self.args.get(1) {
             Some(_) if self.ignore_value => {
                 return Err(Failure::bad_args("put command needs only 1 argument when 'ignore-value' is set"));

@@ -79,7 +79,7 @@ fn read_list<T>(input: &mut impl BufRead, parse: impl Fn(&str) -> Result<T, Fail
         if length == 0 || !line.ends_with('\n') {
             return Err(invalid("EOF".to_owned()));
         }
-        match line.trim() {
+        match line.trim_ascii() {
             "" => return Ok(list),
             line => list.push(parse(line)?),
         }
@@ -115,15 +115,16 @@ struct Operands<'a> {
 }
 
 impl<'a> Operands<'a> {
-    /// Parses `text`. Returns `None` at the first part that is missing, and keeps the parts before it.
+    /// Parses `text`. Returns `None` at the first part that is missing or surplus, and keeps the parts before it.
     fn read(&mut self, text: &'a str) -> Option<()> {
         let (key, rest) = go::unquote_prefix(text.trim_start()).ok()?;
         self.key = key;
         let rest = rest.strip_prefix(')')?.trim_start();
         let (operator, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         self.operator = operator;
-        self.value = go::unquote_prefix(rest.trim_start()).ok()?.0;
-        Some(())
+        let (value, surplus) = go::unquote_prefix(rest.trim_start()).ok()?;
+        self.value = value;
+        surplus.is_empty().then_some(())
     }
 }
 
@@ -202,6 +203,14 @@ mod tests {
         for line in ["get", "put k", "move k", "get k --foo"] {
             assert!(parse_operation(line).is_err(), "{line}");
         }
+    }
+
+    #[test]
+    fn surplus_words_are_refused() {
+        for line in [r#"put j {"a": 1}"#, r#"put k "a"b"#, "get a b c", "del a b c"] {
+            assert!(parse_operation(line).is_err(), "{line}");
+        }
+        assert!(parse_compare(r#"value("a") = "1" and value("b") = "2""#).is_err());
     }
 
     #[test]
