@@ -81,35 +81,9 @@ impl Changes {
                 found.descendants.last().map_or_else(|| found.backup.timeline_id(), |(id, ..)| (*id).clone())
             }
         };
-        let chunk_store = |id| ChunkStore::for_timeline(id, store.clone(), keys.clone());
-        let backups_of = |id: &TimelineId| {
-            let all = overview.backups.entries.iter().map(|entry| &entry.manifest);
-            Vec::from_iter(all.filter(|backup| backup.timeline_id() == *id))
-        };
-        // Each timeline with its last revision. The later writes of an ancestor were abandoned.
-        let ancestors = tree::lineage(&timeline, &overview.origins).map(|(.., fork)| (&fork.timeline, fork.revision));
-        let recorded = chunk_store(&timeline).log().await?.map(|log| log.revision());
-        let own = recorded.or(overview.origins.get(&timeline).map(|origin| origin.first_revision));
-        let lineage = Vec::from_iter(own.map(|last| (&timeline, last)).into_iter().chain(ancestors));
-        let recorded_to = own
-            .filter(|_| lineage.iter().any(|(id, _)| overview.survey.logs.contains_key(id)))
-            .ok_or_else(|| Failure {
-                error: Reason::ChangesMissing,
-                message:
-                    "this store has no recorded changes of the cluster: `quorate-backup record` records them, and \
-                      `quorate-backup undo` also works with a backup alone"
-                        .to_owned(),
-            })?;
-        let mut history = History::default();
-        for (id, last) in lineage {
-            let (chunk_store, backups) = (chunk_store(id), backups_of(id));
-            let goes_on = query.run(&chunk_store, &backups, overview.origins.get(id), last, &mut history).await;
-            if !goes_on.map_err(restore::Error::from)? {
-                break;
-            }
-        }
-        let History { revisions, has_more, gaps } = history;
-        let (backups, rollbacks) = (backups_of(&timeline), chunk_store(&timeline).rollbacks().await?);
+        let chunk_store = ChunkStore::for_timeline(&timeline, store, keys);
+        let (History { revisions, has_more, gaps }, recorded_to) = search(&query, &chunk_store, &overview).await?;
+        let (backups, rollbacks) = (backups_of(&timeline, &overview), chunk_store.rollbacks().await?);
 
         let listing = self.listing;
         listing.note(line(["TIME", "REVISION", "CREATED", "UPDATED", "DELETED", "KEYS"]));
@@ -164,6 +138,34 @@ impl Changes {
             revision - 1
         ));
     }
+}
+
+/// Searches a timeline and its ancestors. Also returns the last recorded revision.
+async fn search(query: &Query, own: &ChunkStore, overview: &Overview) -> Result<(History, i64), Failure> {
+    let Overview { origins, survey, .. } = overview;
+    let recorded = own.log().await?.map(|log| log.revision());
+    let last = recorded.or(origins.get(own.timeline()).map(|origin| origin.first_revision));
+    // An ancestor's writes after the fork were abandoned.
+    let ancestors = tree::lineage(own.timeline(), origins).map(|(.., fork)| (&fork.timeline, fork.revision));
+    let lineage = Vec::from_iter(last.map(|last| (own.timeline(), last)).into_iter().chain(ancestors));
+    let Some(recorded_to) = last.filter(|_| lineage.iter().any(|(id, _)| survey.logs.contains_key(id))) else {
+        let message = "this store has no recorded changes of the cluster: `quorate-backup record` records them, and \
+                       `quorate-backup undo` also works with a backup alone";
+        return Err(Failure { error: Reason::ChangesMissing, message: message.to_owned() });
+    };
+    let mut history = History::default();
+    for (id, last) in lineage {
+        let chunk_store = ChunkStore::for_timeline(id, own.store.clone(), own.keys.clone());
+        let goes_on = query.run(&chunk_store, &backups_of(id, overview), origins.get(id), last, &mut history).await;
+        if !goes_on.map_err(restore::Error::from)? {
+            break;
+        }
+    }
+    Ok((history, recorded_to))
+}
+
+fn backups_of<'a>(id: &TimelineId, overview: &'a Overview) -> Vec<&'a Manifest> {
+    overview.backups.entries.iter().map(|entry| &entry.manifest).filter(|backup| backup.timeline_id() == *id).collect()
 }
 
 fn line([time, revision, created, updated, deleted, keys]: [&str; 6]) -> String {
