@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::{mem, vec};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use http_body::Frame;
 use parking_lot::Mutex;
@@ -29,6 +29,9 @@ use crate::coop;
 
 /// Size at which a frame is sent. A larger key-value pair is a frame of its own, and isn't copied.
 const FRAME_BYTES: usize = 32 << 10;
+/// The connection sends about one frame for each turn of the runtime, and many writers make the turns long. So a stream
+/// that has reserved memory for its backlog uses frames up to this size.
+const MAX_FRAME_BYTES: usize = 1 << 20;
 /// The tag and the length of an event within a frame.
 const MAX_FIELD_HEADER_BYTES: usize = 4;
 const EVENTS_TAG: u32 = 11;
@@ -51,7 +54,12 @@ pub(super) fn respond(has_reservation: HasReservation, responses: ResponseStream
 /// Replaces tonic's body, if the response opens a watch stream.
 pub fn stream_body(mut response: http::Response<Body>, member: &Member) -> http::Response<Body> {
     if let Some(Unencoded(responses, has_reservation)) = response.extensions_mut().remove() {
-        let body = Body::new(Frames { responses: responses.lock().take(), ..Frames::default() });
+        let frames = Frames {
+            responses: responses.lock().take(),
+            has_reservation: has_reservation.clone(),
+            ..Frames::default()
+        };
+        let body = Body::new(frames);
         *response.body_mut() =
             stall::end_if_unread(body, has_reservation, member.store().watch().stalls(), member.memory().clone());
     }
@@ -64,8 +72,13 @@ struct Frames {
     responses: Option<ResponseStream>,
     /// The rest of the current response.
     events: vec::IntoIter<Event>,
-    /// Whether that response fills a frame.
+    /// The encoded size of that rest.
+    left_bytes: usize,
+    /// Whether that response fills a frame, or follows a large one.
     is_large: bool,
+    has_reservation: HasReservation,
+    /// How much larger than [`FRAME_BYTES`] the current frame may get.
+    extra_bytes: usize,
     buffer: BytesMut,
     ready: VecDeque<Frame<Bytes>>,
     /// Bytes sent since other tasks last ran.
@@ -77,25 +90,55 @@ impl Frames {
     fn start(&mut self, mut response: pb::WatchResponse) -> Result<(), Status> {
         let bytes = response.encoded_len();
         check_size(bytes)?;
+        let ends_large_frames = self.extra_bytes > 0 && !self.has_more();
+        if ends_large_frames {
+            self.flush();
+        }
         self.events = mem::take(&mut response.events).into_iter();
-        self.is_large = bytes >= FRAME_BYTES;
-        self.buffer.reserve(GRPC_HEADER_BYTES + bytes.min(FRAME_BYTES));
+        self.is_large = bytes >= FRAME_BYTES || ends_large_frames;
+        self.left_bytes = bytes;
+        self.choose_frame_size();
+        if self.buffer.is_empty() {
+            let expected_bytes = if self.has_more() { usize::MAX } else { bytes };
+            self.buffer.reserve(GRPC_HEADER_BYTES + expected_bytes.min(self.frame_bytes()));
+        }
         self.buffer.put_u8(0);
         self.buffer.put_u32(bytes as u32);
         response.encode_raw(&mut self.buffer);
         Ok(())
     }
 
+    /// Returns whether the reservation covers further responses, which are ready.
+    fn has_more(&self) -> bool {
+        self.has_reservation.get() && self.responses.as_ref().is_some_and(|responses| responses.size_hint().0 > 0)
+    }
+
+    /// A step ends with a small frame, because the connection may still have that when the reservation ends.
+    fn choose_frame_size(&mut self) {
+        let left_bytes = if self.has_more() { usize::MAX } else { self.left_bytes };
+        let max_extra_bytes = if self.has_reservation.get() { MAX_FRAME_BYTES - FRAME_BYTES } else { 0 };
+        self.extra_bytes = left_bytes.saturating_sub(2 * FRAME_BYTES).min(max_extra_bytes);
+    }
+
+    fn frame_bytes(&self) -> usize {
+        FRAME_BYTES + self.extra_bytes
+    }
+
     fn encode(&mut self, mut event: Event) {
         let bytes = event.encoded_len();
-        let spare_bytes = self.buffer.capacity() - self.buffer.len();
-        // A buffer that grows would copy its events again.
-        if self.is_large && (spare_bytes..FRAME_BYTES).contains(&(bytes + MAX_FIELD_HEADER_BYTES)) {
-            self.flush();
-            self.buffer.reserve(FRAME_BYTES);
-        }
-        self.start_field(EVENTS_TAG, bytes);
         let pairs = [(KV_TAG, event.kv.take()), (PREV_KV_TAG, event.prev_kv.take())];
+        let is_copied = pairs.iter().flat_map(|(_, pair)| pair).all(|pair| pair.as_bytes().len() < FRAME_BYTES);
+        let field_bytes = bytes + MAX_FIELD_HEADER_BYTES;
+        // A buffer that grows would copy its events again.
+        if (self.is_large || self.extra_bytes > 0)
+            && is_copied
+            && self.buffer.capacity() - self.buffer.len() < field_bytes
+        {
+            self.flush();
+            self.buffer.reserve(self.frame_bytes().max(field_bytes));
+        }
+        self.left_bytes = self.left_bytes.saturating_sub(field_bytes);
+        self.start_field(EVENTS_TAG, bytes);
         event.encode_raw(&mut self.buffer);
         for (tag, pair) in pairs.into_iter().filter_map(|(tag, pair)| Some((tag, pair?.into_bytes()))) {
             self.start_field(tag, pair.len());
@@ -119,8 +162,11 @@ impl Frames {
 
     fn flush(&mut self) {
         if !self.buffer.is_empty() {
-            self.ready.push_back(Frame::data(self.buffer.split().freeze()));
+            // Later frames must not keep a large allocation.
+            let frame = if self.extra_bytes > 0 { mem::take(&mut self.buffer) } else { self.buffer.split() };
+            self.ready.push_back(Frame::data(frame.freeze()));
         }
+        self.choose_frame_size();
     }
 
     fn end(&mut self, status: &Status) -> Result<(), Status> {
@@ -147,11 +193,11 @@ impl http_body::Body for Frames {
                 self.sent_bytes += frame.data_ref().map_or(0, Bytes::len);
                 return Poll::Ready(Some(Ok(frame)));
             }
-            if self.buffer.len() >= FRAME_BYTES {
+            if self.buffer.len() >= self.frame_bytes() {
                 self.flush();
             } else if let Some(event) = self.events.next() {
                 self.encode(event);
-            } else if mem::take(&mut self.is_large) {
+            } else if mem::take(&mut self.is_large) && !self.has_more() {
                 // Polling the session frees this response's reservation, so send all of it first.
                 self.flush();
                 (self.events, self.buffer) = Default::default();
@@ -211,6 +257,20 @@ mod tests {
         let trailers = body.frame().await.unwrap().unwrap().into_trailers().unwrap();
         assert_eq!(Status::from_header_map(&trailers).unwrap().message(), "stopped");
         assert!(body.frame().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn only_a_stream_with_a_reservation_has_large_frames() {
+        for (is_reserved, largest) in [(false, 0..2 * FRAME_BYTES), (true, MAX_FRAME_BYTES / 2..2 * MAX_FRAME_BYTES)] {
+            let pair = || Some(Bytes::from(vec![7; 20_000]).into());
+            let events = vec![Event { kv: pair(), prev_kv: pair(), ..Default::default() }; 6];
+            let responses = stream::iter(vec![pb::WatchResponse { events, ..Default::default() }; 16]).map(Ok).boxed();
+            let body = Frames { responses: Some(responses), ..Frames::default() };
+            body.has_reservation.set(is_reserved);
+            let sizes: Vec<_> = body.into_data_stream().map(|data| data.unwrap().len()).collect().await;
+            assert!(largest.contains(sizes.iter().max().unwrap()), "{sizes:?}");
+            assert!(sizes[sizes.len() - 1] < 2 * FRAME_BYTES, "{sizes:?}");
+        }
     }
 
     #[tokio::test]

@@ -355,6 +355,13 @@ impl Stream for Responses {
         }
         Poll::Ready(response.map(Ok))
     }
+
+    /// Counts the queued responses if they end with events. The body then joins them into larger frames.
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let Self::Idle(Open(Some(session))) = self else { return (0, None) };
+        let ends_with_events = session.responses.back().is_some_and(|last| !last.events.is_empty());
+        (if ends_with_events { session.responses.len() } else { 0 }, None)
+    }
 }
 
 /// Has a session until its stream is dropped.

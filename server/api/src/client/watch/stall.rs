@@ -38,6 +38,10 @@ impl HasReservation {
     pub fn set(&self, has_reservation: bool) {
         self.0.store(has_reservation, Ordering::Relaxed);
     }
+
+    pub fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 struct Shared {
@@ -78,7 +82,7 @@ async fn monitor(
         tokio::time::sleep(CHECK_DELAY).await;
         let mut shared = shared.lock();
         let is_unread = shared.is_sending && shared.polls == polls && last_poll.1.elapsed() >= max_stall;
-        if is_unread && has_reservation.0.load(Ordering::Relaxed) {
+        if is_unread && has_reservation.get() {
             let mut trailers = HeaderMap::new();
             let trailers = status::stalled_client().add_header(&mut trailers).map(|()| trailers);
             shared.body = Body::new(Body::empty().with_trailers(std::future::ready(Some(trailers))));
