@@ -273,6 +273,7 @@ async fn forced_member_that_has_missed_a_compaction_continues_an_earlier_backup(
     cluster.member(0).flag("--force-new-cluster");
     cluster.launch_all().await.unwrap();
     record(&fixture, &cluster, "c=1").await;
+    assert_eq!(fixture.succeeds("verify --latest").await["verified"]["revision"], 1);
     assert_eq!(restore(&fixture, "").await.1, "b=1 c=1");
 }
 
